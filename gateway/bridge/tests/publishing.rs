@@ -29,10 +29,10 @@ async fn publish_reports_its_position_and_returns_through_the_engine() {
 
     let request =
         Request::Publish(Publish { priority: Some(4), mandatory: true, ..event("orders.new", "second") });
-    let (reply, positions) = gateway.broker.call_with_positions(&admin(), &name("/"), request).await.unwrap();
+    let reply = gateway.broker.call(&admin(), &name("/"), request).await.unwrap();
     let Reply::Published(published) = reply else { panic!("{reply:?}") };
     assert_eq!((published.routed, published.offset, published.cursor), (true, Some(Offset(1)), None));
-    assert_eq!(positions, [Some(ExternalPosition::new(0, 1))]);
+    assert_eq!(published.position, Some(ExternalPosition::new(0, 1)));
 
     let messages = gateway.take("all", 2).await;
     assert_eq!((messages[0].envelope.key(), text(&messages[0])), ("orders.new/7", "first".into()));
@@ -117,7 +117,8 @@ async fn atomic_request_stores_nothing_if_a_part_is_refused() {
     assert_eq!((gateway.depth("local").await, setup.engine.records("orders.new").len()), (0, 0));
 
     setup.engine.set_down(false);
-    let (_, positions) = gateway.broker.call_with_positions(&admin(), &name("/"), mixed()).await.unwrap();
+    let reply = gateway.call(mixed()).await.unwrap();
+    let positions: Vec<_> = reply.published().iter().map(|published| published.position).collect();
     assert_eq!(positions, [None, Some(ExternalPosition::new(0, 0))]);
     assert_eq!(gateway.depth("local").await, 1);
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::mirror::options;
-use crate::support::{Client};
+use crate::support::Client;
 use framegate_broker::{Answer, Broker, Config, Limits, Outcome, inspect, lost_records};
 use framegate_storage::{BodyRef, BodyStatus, Pos, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFiles};

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use framegate_broker::external::ExternalPosition;
 use framegate_broker::{
     Broker, BrokerError, Connection, Name, Outbox, Principal, Publish, Published, Reply, Request, Subscribe,
     Subscription,
@@ -178,45 +177,22 @@ impl Client {
     /// # Errors
     /// Returns the broker's error.
     pub async fn publish(&self, publish: Publish) -> Result<Published, BrokerError> {
-        self.publish_with_position(publish).await.map(|(published, _)| published)
-    }
-
-    /// Like [`publish`](Self::publish), and also returns where an engine stored the message, if one did.
-    ///
-    /// # Errors
-    /// Returns the broker's error.
-    pub async fn publish_with_position(
-        &self,
-        publish: Publish,
-    ) -> Result<(Published, Option<ExternalPosition>), BrokerError> {
         let request = Request::Publish(Publish { answer: framegate_broker::Answer::Reply, ..publish });
-        match self.broker.call_with_positions(&self.principal, &self.vhost, request).await? {
-            (Reply::Published(published), positions) => Ok((published, positions.first().copied().flatten())),
-            _ => Ok((Published::default(), None)),
+        match self.broker.call(&self.principal, &self.vhost, request).await? {
+            Reply::Published(published) => Ok(published),
+            _ => Ok(Published::default()),
         }
     }
 
-    /// Publishes several messages atomically and waits for their confirm.
-    ///
-    /// # Errors
-    /// Returns the broker's error.
-    pub async fn publish_all(&self, publishes: Vec<Publish>) -> Result<(), BrokerError> {
-        self.publish_all_with_positions(publishes).await.map(drop)
-    }
-
-    /// Like [`publish_all`](Self::publish_all), and also returns where an engine stored each message. The list
-    /// is empty if no message went to an engine.
+    /// Publishes several messages atomically and waits for their confirm. [`Reply::published`] has their results.
     ///
     /// # Errors
     /// Returns the broker's error. An engine may have stored some of the messages.
-    pub async fn publish_all_with_positions(
-        &self,
-        publishes: Vec<Publish>,
-    ) -> Result<Vec<Option<ExternalPosition>>, BrokerError> {
+    pub async fn publish_all(&self, publishes: Vec<Publish>) -> Result<Reply, BrokerError> {
         let request = |publish, answer| Request::Publish(Publish { answer, ..publish });
         let request = match <[Publish; 1]>::try_from(publishes) {
             Ok([publish]) => request(publish, framegate_broker::Answer::Reply),
-            Err(publishes) if publishes.is_empty() => return Ok(Vec::new()),
+            Err(publishes) if publishes.is_empty() => return Ok(Reply::Atomic(Vec::new())),
             Err(publishes) => Request::Atomic(
                 publishes
                     .into_iter()
@@ -224,7 +200,7 @@ impl Client {
                     .collect(),
             ),
         };
-        Ok(self.broker.call_with_positions(&self.principal, &self.vhost, request).await?.1)
+        self.broker.call(&self.principal, &self.vhost, request).await
     }
 
     /// Subscribes to topics.

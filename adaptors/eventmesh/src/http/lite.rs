@@ -160,7 +160,7 @@ pub(crate) async fn republish(
             // If this fails, the event is redelivered after its lease expires.
             let _ = settle(&client, token, outcome).await;
         }
-        result.map(|()| events.len())
+        result.map(|_| events.len())
     });
     task.await.unwrap_or(Err(BrokerError::Stopping))
 }

@@ -101,7 +101,7 @@ impl HttpState {
         let stored = stored.map_err(|_| timed_out()).and_then(|stored| stored.map_err(HttpError::from));
         if stored.is_ok() { &self.counters.published } else { &self.counters.publish_failed }
             .add(count as u64);
-        stored.map_err(failed)
+        stored.map(drop).map_err(failed)
     }
 
     /// Subscribes a client and returns the subscription ID. Events are retained from this point.

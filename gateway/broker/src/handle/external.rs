@@ -10,7 +10,7 @@ use crate::shard::command::{Command, RoutedPublish, Task};
 use crate::shared::{Shared, SinkSlot};
 use crate::types::connection::{ConnectionOptions, FailureScope};
 use crate::types::error::BrokerError;
-use crate::types::external::{ExternalMessage, ExternalPosition, Receipt};
+use crate::types::external::{ExternalMessage, Receipt};
 use crate::types::ids::RequestId;
 use crate::types::problem::{Refusal, Subject};
 use crate::types::request::{Answer, Request};
@@ -130,14 +130,10 @@ async fn send_one(
     slot.send(&message, done).await;
 }
 
-/// Sends the messages of a task and waits for the engines. Returns the position of each of its publishes, or
-/// nothing if none went to an engine.
-pub(super) async fn send_and_wait(
-    shared: &Shared,
-    task: &mut Task,
-) -> Result<Vec<Option<ExternalPosition>>, BrokerError> {
+/// Sends the messages of a task and waits for the engines.
+pub(super) async fn send_and_wait(shared: &Shared, task: &mut Task) -> Result<(), BrokerError> {
     if !has_unsent(task) {
-        return Ok(Vec::new());
+        return Ok(());
     }
     let mut publishes = Vec::new();
     collect_publishes(task, &mut publishes)?;
@@ -149,13 +145,11 @@ pub(super) async fn send_and_wait(
             answers.push((index, slot, answer));
         }
     }
-    let mut positions = vec![None; publishes.len()];
     for (index, slot, answer) in answers {
         let position = answer.await.map_err(|_| slot.not_running())??;
-        positions[index].get_or_insert(position);
         publishes[index].receipt.get_or_insert_with(|| Arc::new(OnceLock::from(Ok(position))));
     }
-    Ok(positions)
+    Ok(())
 }
 
 /// Collects the publishes of a task. Fails if any part of it is already refused, because messages sent to an

@@ -50,7 +50,7 @@ use crate::topology::Targets;
 use crate::types::connection::ConnectionCommand;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::{AMQ_EVENT, EventKind};
-use crate::types::external::{ExternalPosition, TopicSink};
+use crate::types::external::TopicSink;
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::headers::redaction::Redactor;
@@ -224,20 +224,6 @@ impl Broker {
         vhost: &Name,
         request: Request,
     ) -> Result<Reply, BrokerError> {
-        self.call_with_positions(principal, vhost, request).await.map(|(reply, _)| reply)
-    }
-
-    /// Like [`call`](Self::call), and also returns where an [engine](crate::external) stored each publish of
-    /// the request, in order. The list is empty if no publish went to an engine.
-    ///
-    /// # Errors
-    /// As for `call`.
-    pub async fn call_with_positions(
-        &self,
-        principal: &Principal,
-        vhost: &Name,
-        request: Request,
-    ) -> Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError> {
         self.run_call(principal, vhost, request, false).await
     }
 
@@ -248,7 +234,7 @@ impl Broker {
         vhost: &Name,
         request: Request,
     ) -> Result<Reply, BrokerError> {
-        self.run_call(principal, vhost, request, true).await.map(|(reply, _)| reply)
+        self.run_call(principal, vhost, request, true).await
     }
 
     async fn run_call(
@@ -257,7 +243,7 @@ impl Broker {
         vhost: &Name,
         request: Request,
         ignores_alarms: bool,
-    ) -> Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError> {
+    ) -> Result<Reply, BrokerError> {
         if let Some(remote) = self.shared().remote.get()
             && matches!(request, Request::Publish(_) | Request::Atomic(_))
         {
@@ -273,15 +259,15 @@ impl Broker {
         {
             return Err(BrokerError::Blocked { reason: hold });
         }
-        let mut positions = Vec::new();
-        if external::has_unsent(&task) {
-            positions = Box::pin(external::send_and_wait(self.shared(), &mut task)).await?;
+        let uses_engine = external::has_unsent(&task);
+        if uses_engine {
+            Box::pin(external::send_and_wait(self.shared(), &mut task)).await?;
         }
         if is_large {
             Box::pin(blob::store(&self.executor, vhost, &mut task)).await?;
         }
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
-        let permit = self.shared().admit(bytes, positions.is_empty()).await?;
+        let permit = self.shared().admit(bytes, !uses_engine).await?;
         let metered = Metered { meter: &self.shared().meter, principal, vhost, connection: ConnectionId(0) };
         metered.count_tasks(std::iter::once(&*task));
         let _poll = metered.track_poll(&task);
@@ -298,7 +284,7 @@ impl Broker {
         if let Some(redactor) = Redactor::if_needed(principal, vhost, self.headers()) {
             redactor.redact_reply(&mut reply);
         }
-        Ok((reply, positions))
+        Ok(reply)
     }
 
     /// Subscribes to topics, and returns once the subscription is live.

@@ -67,7 +67,7 @@ pub(crate) use meter::{KeyHint, Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
 pub use remote::RemoteConnections;
-pub(crate) use remote::{CallResult, Remote, RemotePeer, RemoteShard, UserQuery};
+pub(crate) use remote::{Remote, RemotePeer, RemoteShard, UserQuery};
 pub(crate) use sinks::{SinkSlot, Sinks};
 pub(crate) use space::{Measurement, SETTLEMENT_BYTES};
 pub(crate) use unread::{LARGE_BYTES_MIN, UnreadBudget};

@@ -12,7 +12,6 @@ use crate::lock::LockExt as _;
 use crate::presence::UserPage;
 use crate::types::connection::ConnectionCommand;
 use crate::types::error::BrokerError;
-use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
 use crate::types::request::{Effect, Reply, Request};
@@ -66,9 +65,6 @@ impl Drop for RemoteConnection {
     }
 }
 
-/// A reply, and where an engine has stored each publish of the request.
-pub(crate) type CallResult = Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError>;
-
 pub(crate) type Remote = Arc<dyn RemoteShard>;
 
 /// Takes the place of the shard for every connection of a mirror. No method blocks.
@@ -95,7 +91,7 @@ pub(crate) trait RemoteShard: Send + Sync {
         principal: &'a Principal,
         vhost: &'a Name,
         request: Request,
-    ) -> Pin<Box<dyn Future<Output = CallResult> + Send + 'a>>;
+    ) -> Pin<Box<dyn Future<Output = Result<Reply, BrokerError>> + Send + 'a>>;
 
     /// Reports that the principal has been replaced.
     fn renew(&self, id: ConnectionId);

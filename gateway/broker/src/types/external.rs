@@ -124,8 +124,9 @@ impl ExternalPosition {
         Self { partition, offset }
     }
 
-    /// Copies this offset into the publish result, unless that already has the offset of a local topic.
+    /// Adds this position to the result of a publish, which keeps the offset of a local topic if it has one.
     pub(crate) fn describe(self, published: &mut Published) {
+        published.position = Some(self);
         published.offset.get_or_insert(Offset(self.offset));
     }
 }

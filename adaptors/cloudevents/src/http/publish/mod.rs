@@ -360,12 +360,12 @@ pub(crate) fn with_position(mut body: Value, position: ExternalPosition) -> Valu
     body
 }
 
-/// Builds the body of the 202 response for a batch. `positions` is empty if no event went to an engine.
-pub(crate) fn batch_accepted(count: usize, positions: &[Option<ExternalPosition>]) -> Value {
+/// Builds the body of the 202 response for a batch. It lists positions if an event went to an engine.
+pub(crate) fn batch_accepted(count: usize, published: &[Published]) -> Value {
     let mut body = json!({"accepted": count});
-    if !positions.is_empty() {
+    if published.iter().any(|event| event.position.is_some()) {
         let describe = |position| with_position(json!({}), position);
-        body["positions"] = positions.iter().map(|position| position.map(describe)).collect();
+        body["positions"] = published.iter().map(|event| event.position.map(describe)).collect();
     }
     body
 }

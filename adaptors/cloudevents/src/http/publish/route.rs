@@ -47,11 +47,10 @@ pub(crate) async fn publish(
     let PreparedEvent { attributes, publish } = event;
     // The values keep the connection's read buffer from being reused. The map itself serves the response.
     headers.clear();
-    let (published, position) =
-        client.publish_with_position(publish).await.map_err(|error| publish_error(target, error))?;
+    let published = client.publish(publish).await.map_err(|error| publish_error(target, error))?;
     let accepted = Accepted::new(&attributes, &published);
     warnings.log(&context.codec.state);
-    let body = match position {
+    let body = match published.position {
         None if warnings.as_slice().is_empty() => accepted.encode(),
         None => json!(warnings.attach(accepted)).to_string().into(),
         Some(position) => with_position(json!(warnings.attach(accepted)), position).to_string().into(),
@@ -127,9 +126,8 @@ async fn publish_all(
     }
     let count = events.len();
     let publishes: Vec<Publish> = events.into_iter().flatten().map(|prepared| prepared.publish).collect();
-    let positions =
-        client.publish_all_with_positions(publishes).await.map_err(|error| publish_error(target, error))?;
-    Ok((StatusCode::ACCEPTED, batch_accepted(count, &positions)))
+    let reply = client.publish_all(publishes).await.map_err(|error| publish_error(target, error))?;
+    Ok((StatusCode::ACCEPTED, batch_accepted(count, reply.published())))
 }
 
 /// Publishes the valid events in order, and reports the others.

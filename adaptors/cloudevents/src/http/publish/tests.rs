@@ -236,10 +236,13 @@ fn responses_contain_the_positions_in_an_engine() {
         json!({"id": "1", "source": "/t", "partition": 2, "offset": 9, "cursor": null, "duplicate": false})
     );
     assert_eq!(
-        batch_accepted(2, &[None, Some(position)]),
+        batch_accepted(
+            2,
+            &[Published::default(), Published { position: Some(position), ..Published::default() }]
+        ),
         json!({"accepted": 2, "positions": [null, {"partition": 2, "offset": 9, "cursor": null}]})
     );
-    assert_eq!(batch_accepted(2, &[]), json!({"accepted": 2}));
+    assert_eq!(batch_accepted(2, &[Published::default(), Published::default()]), json!({"accepted": 2}));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::clock::CalendarClock;
 use crate::lock::LockExt as _;
 use crate::mirror::Channel;
 use crate::presence::UserPage;
-use crate::shared::{CallResult, RemotePeer, RemoteShard, UserQuery, mailbox};
+use crate::shared::{RemotePeer, RemoteShard, UserQuery, mailbox};
 use crate::types::connection::{ConnectionCommand, ConnectionOptions};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
@@ -441,7 +441,7 @@ impl RemoteShard for Requests {
         principal: &'a Principal,
         vhost: &'a Name,
         request: Request,
-    ) -> Pin<Box<dyn Future<Output = CallResult> + Send + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Reply, BrokerError>> + Send + 'a>> {
         Box::pin(self.publishes.publish(principal, vhost, request))
     }
 

@@ -152,10 +152,9 @@ structs! {
     PresentUser { user, name, connections, since_ms; info: None, pending_leaves: 0 }
     Presence { subscribers, members }
     PublisherLogin { principal, protocol, vhost, users_version }
-    PublishResult { id, reply, positions }
     ExternalPosition { partition, offset }
     Dedup { key, content }
-    Published { queues, offset, cursor, duplicate, routed }
+    Published { queues, offset, cursor, duplicate, routed; position: None }
     Consume { consumer, queue, prefetch, pool, exclusive, auto_ack, lease_ms, tokens, priority }
     Delivery { consumer, position, token, attempt, redelivered, envelope, frame, origin }
     Origin { vhost, name, id, seq }
@@ -303,6 +302,31 @@ impl Field for Publish {
             routed: None,
             frame: Field::read(input)?,
         })
+    }
+}
+
+/// The position of each publish follows the reply. That list is empty if no publish went to an engine.
+impl Field for PublishResult {
+    fn write(&self, out: &mut Writer) {
+        self.id.write(out);
+        self.reply.write(out);
+        let published = self.reply.iter().flatten().flat_map(Reply::published);
+        let positions = published.map(|published| published.position);
+        let uses_engine = positions.clone().any(|position| position.is_some());
+        positions.filter(|_| uses_engine).collect::<Vec<_>>().write(out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        let mut result = Self { id: Field::read(input)?, reply: Field::read(input)? };
+        let published: &mut [Published] = match &mut result.reply {
+            Some(Ok(Reply::Published(published))) => std::slice::from_mut(published),
+            Some(Ok(Reply::Atomic(published))) => published,
+            _ => &mut [],
+        };
+        for (published, position) in published.iter_mut().zip(Vec::<Option<ExternalPosition>>::read(input)?) {
+            published.position = position;
+        }
+        Some(result)
     }
 }
 

@@ -5,7 +5,6 @@ use crate::presence::UserPage;
 use crate::shared::RemotePeer;
 use crate::types::connection::ConnectionCommand;
 use crate::types::error::BrokerError;
-use crate::types::external::ExternalPosition;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
 use crate::types::request::{Effect, Reply};
@@ -75,12 +74,11 @@ pub(super) struct PublishResult {
     pub(super) id: RequestId,
     /// `None` if the owner has ignored the publish.
     pub(super) reply: Option<Result<Reply, BrokerError>>,
-    pub(super) positions: Vec<Option<ExternalPosition>>,
 }
 
 impl PublishResult {
     pub(super) fn ignored(id: RequestId) -> Self {
-        Self { id, reply: None, positions: Vec::new() }
+        Self { id, reply: None }
     }
 }
 

@@ -22,11 +22,10 @@ use super::encoding::encode;
 use super::message::{PublishBatch, PublishResult, PublisherLogin, ToOwner};
 use crate::access::Principal;
 use crate::lock::LockExt as _;
-use crate::shared::CallResult;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
-use crate::types::request::Request;
+use crate::types::request::{Reply, Request};
 
 /// The limit on unanswered publishes, which also bounds their memory on the owner.
 const UNANSWERED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -102,7 +101,12 @@ impl PublishQueue {
         }
     }
 
-    pub(super) async fn publish(&self, principal: &Principal, vhost: &Name, request: Request) -> CallResult {
+    pub(super) async fn publish(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        request: Request,
+    ) -> Result<Reply, BrokerError> {
         let not_taken = || BrokerError::NotSupported { what: "this request through another gateway" };
         let (users_version, before) = CURRENT.try_with(Cell::get).map_err(|_| not_taken())?;
         let record = |attempt: Attempt| CURRENT.with(|current| current.set((users_version, attempt)));
@@ -115,9 +119,9 @@ impl PublishQueue {
         let result =
             Call::of_publishes(request).and_then(|call| self.push(login, call)).ok_or_else(not_taken)?;
         record(Attempt::Unanswered);
-        let PublishResult { reply, positions, .. } = result.await.map_err(|_| BrokerError::Interrupted)?;
+        let PublishResult { reply, .. } = result.await.map_err(|_| BrokerError::Interrupted)?;
         record(if reply.is_some() { Attempt::Answered } else { before });
-        Ok((reply.ok_or_else(not_taken)??, positions))
+        reply.ok_or_else(not_taken)?
     }
 
     /// Returns `None` if the queue is closed or full.

@@ -129,8 +129,5 @@ async fn publish(
         return PublishResult::ignored(id);
     };
     let Ok(request) = call.into_request(&()) else { return PublishResult::ignored(id) };
-    match broker.call_with_positions(&publisher.principal, &publisher.vhost, request).await {
-        Ok((reply, positions)) => PublishResult { id, reply: Some(Ok(reply)), positions },
-        Err(error) => PublishResult { id, reply: Some(Err(error)), positions: Vec::new() },
-    }
+    PublishResult { id, reply: Some(broker.call(&publisher.principal, &publisher.vhost, request).await) }
 }

@@ -138,29 +138,23 @@ fn results_of_publishes_keep_their_encoding() {
         ..Published::default()
     };
     let queued = || Published { offset: None, ..stored() };
-    let position = Some(ExternalPosition::new(2, 5));
-    for (reply, positions, expected) in [
-        (None, vec![], "070601010000"),
-        (Some(Reply::Published(stored())), vec![], "07060101010001010104010a24000100"),
-        (Some(Reply::Published(queued())), vec![position], "070601010100010100010a24000101010205"),
+    let external = || Published { position: Some(ExternalPosition::new(2, 5)), ..queued() };
+    for (reply, expected) in [
+        (None, "070601010000"),
+        (Some(Reply::Published(stored())), "07060101010001010104010a24000100"),
+        (Some(Reply::Published(external())), "070601010100010100010a24000101010205"),
+        (Some(Reply::Atomic(vec![stored(), queued()])), "0706010101000202010104010a2400010100010a24000100"),
         (
-            Some(Reply::Atomic(vec![stored(), queued()])),
-            vec![],
-            "0706010101000202010104010a2400010100010a24000100",
-        ),
-        (
-            Some(Reply::Atomic(vec![stored(), queued()])),
-            vec![None, position],
+            Some(Reply::Atomic(vec![stored(), external()])),
             "0706010101000202010104010a2400010100010a2400010200010205",
         ),
     ] {
         let reply = reply.map(Ok);
-        let result = PublishResult { id: RequestId(1), reply: reply.clone(), positions: positions.clone() };
+        let result = PublishResult { id: RequestId(1), reply: reply.clone() };
         let ToMirror::Results(decoded) = round_trip(&ToMirror::Results(vec![result]), expected) else {
             panic!("{expected}")
         };
         assert_same(&decoded[0].reply, &reply);
-        assert_eq!(decoded[0].positions, positions);
     }
     let effects = || vec![Effect::Reply(RequestId(1), Ok(Reply::Published(stored())))];
     let message = ToMirror::Effects(effects(), UserPages(Vec::new()));

@@ -181,8 +181,13 @@ pub(super) fn apply(
             return Err(BrokerError::Conflict);
         }
         let cursor = original.offset.map(|_| shard.topics.cursor(original.lsn));
-        let published =
-            Published { queues: 0, offset: original.offset, cursor, duplicate: true, routed: true };
+        let published = Published {
+            offset: original.offset,
+            cursor,
+            duplicate: true,
+            routed: true,
+            ..Published::default()
+        };
         return Ok(PublishOutcome { published, gate: original.lsn, ..PublishOutcome::default() });
     }
     create_targets(shard, connection, vhost, publish, creation, targets)?;

@@ -7,6 +7,7 @@ use crate::types::cursor::Cursor;
 use crate::types::definition::{Arguments, BindTarget, ExchangeKind, QueueProperties};
 use crate::types::error::BrokerError;
 use crate::types::event::EventInfo;
+use crate::types::external::ExternalPosition;
 use crate::types::group::{GroupInfo, History, Presence};
 use crate::types::ids::{ConsumerId, Offset, RequestId, Seq};
 use crate::types::kv::KvEntry;
@@ -96,6 +97,18 @@ pub enum Reply {
     Superseded,
 }
 
+impl Reply {
+    /// Returns the result of each publish of the request, in order.
+    #[must_use]
+    pub fn published(&self) -> &[Published] {
+        match self {
+            Self::Published(published) => std::slice::from_ref(published),
+            Self::Atomic(published) => published,
+            _ => &[],
+        }
+    }
+}
+
 /// The result of a publish.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Published {
@@ -109,6 +122,8 @@ pub struct Published {
     pub duplicate: bool,
     /// Whether any queue, topic or live subscriber received the message.
     pub routed: bool,
+    /// Where an [engine](crate::external) stored the message, if one did.
+    pub position: Option<ExternalPosition>,
 }
 
 /// The status of a queue.

@@ -18,8 +18,7 @@ impl JobCommand {
     pub(super) fn restored_job(&self, model: &Model, message: u64, remaining: u64) -> RestoredJob {
         // Derive a different number for each job of the request.
         let random = self.number / (remaining + 3);
-        let NewJob { queue, frame, mut options, group, .. } =
-            self.new_job(model, message, remaining);
+        let NewJob { queue, frame, mut options, group, .. } = self.new_job(model, message, remaining);
         let now_ms = model.now.wall_ms;
         let age_ms = random % 5000;
         // The job must not have expired before it is imported.
