@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use framegate_broker::feed::From;
 use framegate_broker::mirror::{Channel, Mirror};
-use framegate_broker::{BrokerError, Config, Name, Principal, Publish, Request, RequestId, Subscribe};
+use framegate_broker::{BrokerError, Config, Name, Principal, Publish, Request, RequestId, Role, Subscribe};
 use framegate_frame::{Frame, FrameKind};
 use framegate_storage_memory::MemoryStore;
 use futures_util::FutureExt as _;
@@ -45,14 +45,14 @@ async fn unsent_reports_and_batches_are_bounded() {
     // The second round shows that the room is returned.
     for _ in 0..2 {
         for _ in 0..3000 {
-            drop(broker.connect(&user, &vhost, &label).expect("connected"));
+            drop(broker.connect(&user, &vhost, &label, Role::Client).expect("connected"));
             broker.report_failed_login(&vhost, &label, "bob", "wrong password");
         }
         let bytes = drain(&mut far).await;
         assert!((3 * MIB..5 * MIB).contains(&bytes), "{bytes} bytes of reports");
 
         for _ in 0..200 {
-            let (connection, _outbox) = broker.connect(&user, &vhost, "").expect("connected");
+            let (connection, _outbox) = broker.connect(&user, &vhost, "", Role::Client).expect("connected");
             let submitted = connection.submit(vec![(RequestId(1), Request::Publish(publish.clone()))]);
             assert_eq!(submitted.now_or_never(), None);
             yield_now().await;

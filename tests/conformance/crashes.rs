@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_broker::{
     Answer, Broker, Connection, ConsumerId, Delivery, Effect, Lease, Outbox, Outcome, Publish, Query, Reply,
-    Request, RequestId, Seq, Settle,
+    Request, RequestId, Role, Seq, Settle,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -149,7 +149,8 @@ pub(crate) async fn f1_kills(fixture: &mut Fixture) -> String {
             model.event_bodies.insert("first".to_owned());
         }
         check_topic(&broker, &model, kill).await;
-        let (connection, outbox) = broker.connect(&anyone(), &name("/"), "test").expect("connect failed");
+        let (connection, outbox) =
+            broker.connect(&anyone(), &name("/"), "test", Role::Client).expect("connect failed");
         let mut session = Session {
             connection,
             outbox,

@@ -6,7 +6,7 @@ use framegate_broker::external::{EngineFailure, ExternalMessage, ExternalPositio
 use framegate_broker::schema::{Schema, SchemaCompiler};
 use framegate_broker::{
     AMQ_TOPIC, Answer, BindTarget, BrokerError, Consume, ConsumerId, Dedup, Define, Effect, Offset, Outbox,
-    Publish, Query, QueueSpec, Reply, Request, RequestId, TopicSpec,
+    Publish, Query, QueueSpec, Reply, Request, RequestId, Role, TopicSpec,
 };
 use framegate_engine::TopicEngine;
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ async fn every_way_into_a_topic_goes_through_the_engine() {
 async fn first_messages_of_a_new_topic_keep_their_order() {
     let gateway = Setup::new().start();
     gateway.bind("all", "#", Default::default()).await;
-    let (connection, _outbox) = gateway.broker.connect(&admin(), &name("/"), "test").unwrap();
+    let (connection, _outbox) = gateway.broker.connect(&admin(), &name("/"), "test", Role::Client).unwrap();
     let texts: Vec<_> = (0..500).map(|n| n.to_string()).collect();
     for text in &texts {
         let publish = Publish { answer: Answer::None, ..event("orders.new", text) };
@@ -171,7 +171,7 @@ async fn confirms_wait_for_the_engine_in_order_while_deliveries_continue() {
     let manual = Arc::new(ManualSink::default());
     let sink: Arc<dyn TopicSink> = manual.clone();
     broker.attach_sink(&name("main"), &sink).unwrap();
-    let (connection, mut outbox) = broker.connect(&admin(), &name("/"), "test").unwrap();
+    let (connection, mut outbox) = broker.connect(&admin(), &name("/"), "test", Role::Client).unwrap();
     let declare = Request::Define(Define::Queue(QueueSpec { name: name("q"), ..QueueSpec::default() }));
     let consume = Request::Consume(Consume::new(ConsumerId(1), name("q")));
     connection.submit(vec![(RequestId(1), declare), (RequestId(2), consume)]).await.unwrap();

@@ -12,7 +12,7 @@ use framegate_broker::{
     BackoffStrategy, Broker, Config, Connection, Consume, ConsumerId, Define, Delivery, Distribution, Effect,
     GroupSpec, GroupStart, JobBackoff, JobOptions, JobRequest, Lease, Member, Name, NewJob, NewSchedule,
     Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Request, RequestId, Retry,
-    Settle, Timing,
+    Role, Settle, Timing,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -169,7 +169,7 @@ async fn run(case: &str, dir: &std::path::Path) -> Result<Measurement, BoxError>
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
     let broker = Broker::start(store, Config::default())?;
     let (connection, outbox) =
-        broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
+        broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench", Role::Client)?;
     let mut bench = Bench { broker, connection, outbox, next: 0 };
     let (lead_ms, count) =
         if case == JOBS_CASE { (JOBS_LEAD_MS, MESSAGES + SCHEDULES) } else { (LEAD_MS, MESSAGES) };

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use framegate_broker::{
     Answer, Broker, Config, Consume, ConsumerId, Define, Effect, Lease, Name, Outcome, Position, Principal,
-    Publish, QueueSpec, Request, RequestId, Seq, Settle,
+    Publish, QueueSpec, Request, RequestId, Role, Seq, Settle,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -78,7 +78,7 @@ async fn run(messages: u64, group: u64, body_bytes: usize, dir: &Path) -> Result
     let store: Arc<dyn ShardStore> = Arc::clone(&journal) as Arc<dyn ShardStore>;
     let broker = Broker::start(store, Config::default())?;
     let principal = Principal::unrestricted(name("bench"));
-    let (connection, mut outbox) = broker.connect(&principal, &name("/"), "bench")?;
+    let (connection, mut outbox) = broker.connect(&principal, &name("/"), "bench", Role::Client)?;
     let attributes: [(&str, &str); 0] = [];
     let frame = Frame::build(FrameKind::Event, attributes, &vec![b'x'; body_bytes], &FrameLimits::GATEWAY)?;
     let spec = QueueSpec { name: name("q"), durable: true, ..QueueSpec::default() };

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use framegate_broker::{
     Broker, Config, Connection, ConsumerId, Effect, JobAck, JobInfo, JobOptions, JobPull, JobReply,
-    JobRequest, JobSelector, Name, NewJob, Outbox, Principal, Reply, Request, RequestId,
+    JobRequest, JobSelector, Name, NewJob, Outbox, Principal, Reply, Request, RequestId, Role,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -83,7 +83,8 @@ fn job(frame: &Frame) -> NewJob {
 async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
     let broker = Broker::start(store, Config::default())?;
-    let mut client = broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
+    let mut client =
+        broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench", Role::Client)?;
     let attributes: [(&str, &str); 0] = [];
     let frame = Frame::build(FrameKind::Event, attributes, &vec![b'x'; DATA_BYTES], &FrameLimits::GATEWAY)?;
     let started = Instant::now();

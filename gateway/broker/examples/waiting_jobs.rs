@@ -16,7 +16,7 @@ use std::time::Instant;
 use framegate_broker::{
     BackoffStrategy, Broker, Config, Connection, ConsumerId, Effect, JobBackoff, JobCounts, JobInfo,
     JobOptions, JobPull, JobReply, JobRequest, JobUnique, Name, NewJob, Outbox, Principal, Reply, Request,
-    RequestId,
+    RequestId, Role,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{ShardStore, StoreError};
@@ -113,7 +113,7 @@ async fn start(dir: &Path) -> Result<(Broker, Client), BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(journal);
     let broker = Broker::start(store, Config::default())?;
     let (connection, outbox) =
-        broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
+        broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench", Role::Client)?;
     Ok((broker, Client { connection, outbox, next: 0 }))
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use framegate_broker::limits::PASS_REQUESTS_MAX;
 use framegate_broker::{
     Answer, BindTarget, BindingSpec, Broker, BrokerError, Define, Effect, ExchangeKind, ExchangeSpec, Grant,
-    HashOn, HashProperty, Limits, Principal, Publish, Request, RequestId,
+    HashOn, HashProperty, Limits, Principal, Publish, Request, RequestId, Role,
 };
 use framegate_frame::{Frame, FrameKind, names};
 use framegate_storage_memory::MemoryStore;
@@ -23,7 +23,8 @@ fn with_attribute(attribute: &str, value: &str) -> Frame {
 
 /// Submits the publishes as one batch, and returns their errors.
 async fn submit(broker: &Broker, user: &Principal, batch: Vec<Publish>) -> Vec<Option<BrokerError>> {
-    let (connection, mut outbox) = broker.connect(user, &name("/"), "test").expect("connect failed");
+    let (connection, mut outbox) =
+        broker.connect(user, &name("/"), "test", Role::Client).expect("connect failed");
     let count = batch.len();
     let requests = (1..).map(RequestId).zip(batch.into_iter().map(Request::Publish)).collect();
     connection.submit(requests).await.expect("submit failed");
@@ -58,7 +59,8 @@ async fn a_run_of_publishes_is_routed_once_and_keeps_its_order() {
 #[tokio::test]
 async fn a_long_run_does_not_hold_the_shard_for_one_pass() {
     let (broker, _store) = start();
-    let (connection, mut outbox) = broker.connect(&anyone(), &name("/"), "test").expect("connect failed");
+    let (connection, mut outbox) =
+        broker.connect(&anyone(), &name("/"), "test", Role::Client).expect("connect failed");
     let request = Request::Publish(publish("amq.direct", "unbound", frame("x")));
     let mut missing = 10 * PASS_REQUESTS_MAX;
     let requests = (1..).map(RequestId).zip(vec![request; missing]).collect();

@@ -21,7 +21,7 @@ use std::time::Duration;
 use crate::support::{Client, anyone, frame, name, text};
 use framegate_broker::{
     Answer, Broker, BrokerError, Config, Connection, Effect, Limits, Outbox, Outcome, Publish, Query, Reply,
-    Request, RequestId,
+    Request, RequestId, Role,
 };
 use framegate_storage::{ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFaults, SimFiles};
@@ -60,7 +60,8 @@ struct Publisher {
 
 impl Publisher {
     fn new(broker: &Broker, first: u64) -> Self {
-        let (connection, outbox) = broker.connect(&anyone(), &name("/"), "test").expect("connect failed");
+        let (connection, outbox) =
+            broker.connect(&anyone(), &name("/"), "test", Role::Client).expect("connect failed");
         Self { connection, outbox, first, sent: 0, confirmed: BTreeSet::new(), refused: 0 }
     }
 

@@ -4,7 +4,7 @@ use framegate_broker::routes::{RouteSpec, Routes};
 use framegate_broker::{
     BindTarget, BindingSpec, Broker, BrokerError, ConsumerId, Define, ExchangeKind, ExchangeSpec, Fetch,
     GroupSpec, JobRequest, Kind, Limits, NewJob, Publish, Query, QueueProperties, QueueSpec, Reply, Request,
-    Subscribe, feed,
+    Role, Subscribe, feed,
 };
 use framegate_storage_memory::MemoryStore;
 
@@ -109,7 +109,8 @@ async fn added_vhost_keeps_its_data_until_it_is_added_again_after_a_restart() {
     populate(&broker, SHOP).await;
 
     let broker = restart(broker, &store).await;
-    let error = broker.connect(&anyone(), &name(SHOP), "test").err().expect("the vhost is not served");
+    let error =
+        broker.connect(&anyone(), &name(SHOP), "test", Role::Client).err().expect("the vhost is not served");
     assert_eq!(error.to_string(), "vhost 'shop' does not exist");
     assert!(broker.statistics(&anyone(), None).await.expect("statistics").queues.is_empty());
 
@@ -131,7 +132,8 @@ async fn message_that_expires_before_its_vhost_is_added_is_dead_lettered() {
     declare(&broker, SHOP, "q", properties).await;
     declare(&broker, SHOP, "dead", QueueProperties::default()).await;
     // A leased message does not expire, so this one can only expire after the restart.
-    let (connection, mut outbox) = broker.connect(&anyone(), &name(SHOP), "test").expect("connect failed");
+    let (connection, mut outbox) =
+        broker.connect(&anyone(), &name(SHOP), "test", Role::Client).expect("connect failed");
     let consume = Request::Consume(consumer(1, "q", None));
     connection.submit(vec![(Default::default(), consume)]).await.expect("submit failed");
     outbox.recv().await.expect("the consumer has started");
@@ -183,7 +185,8 @@ async fn removing_a_vhost_ends_its_connections_and_subscriptions() {
     let subscribe =
         || broker.subscribe(&user, &shop, Subscribe { patterns: vec![name("t")], from: feed::From::Latest });
     broker.add_vhost(&shop).await.expect("add failed");
-    let (_connection, mut outbox) = broker.connect(&user, &shop, "test").expect("connect failed");
+    let (_connection, mut outbox) =
+        broker.connect(&user, &shop, "test", Role::Client).expect("connect failed");
     let mut old = subscribe().await.expect("subscribe failed");
 
     broker.remove_vhost(&shop).await.expect("remove failed");

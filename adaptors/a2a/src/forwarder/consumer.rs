@@ -9,7 +9,7 @@ use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     Answer, BrokerError, Consume, ConsumerId, Delivery, Effect, Lease, Name, Outcome, Position, Publish,
-    Request, RequestId, Seq, Settle,
+    Request, RequestId, Role, Seq, Settle,
 };
 use framegate_frame::Frame;
 use tokio::sync::{mpsc, watch};
@@ -89,8 +89,12 @@ impl Forwarder {
 
     /// Runs until an error occurs. Dropping the future aborts the requests in flight and requeues them.
     async fn session(self: &Arc<Self>) -> Result<(), BrokerError> {
-        let (connection, mut outbox) =
-            self.http.broker.connect(&queues::principal(), &self.http.vhost, "a2a forwarder")?;
+        let (connection, mut outbox) = self.http.broker.connect(
+            &queues::principal(),
+            &self.http.vhost,
+            "a2a forwarder",
+            Role::Client,
+        )?;
         let consume = Consume {
             prefetch: Some(FORWARDS_MAX),
             ..Consume::new(REQUESTS, request_queue(&self.agent.name)?)

@@ -8,7 +8,7 @@ use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::store::{KvStore, WriteBatch, migrate_queue};
 use framegate_broker::{
     BrokerError, Connection, Consume, ConsumerId, Delivery, Effect, Kind, Lease, Name, Outbox, Outcome,
-    Position, Query, Reply, Request, RequestId, Seq, Settle,
+    Position, Query, Reply, Request, RequestId, Role, Seq, Settle,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -126,7 +126,8 @@ impl Writer {
             let key = self.enqueue(save);
             self.deferred.push(key);
         }
-        let (connection, outbox) = self.http.broker.connect(&queues::principal(), &self.http.vhost, "a2a")?;
+        let (connection, outbox) =
+            self.http.broker.connect(&queues::principal(), &self.http.vhost, "a2a", Role::Client)?;
         let session =
             &mut Session { connection, outbox, last_id: 0, commits: HashMap::new(), blocked: Vec::new() };
         self.replay_replies(session).await?;

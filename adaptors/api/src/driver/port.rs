@@ -9,7 +9,7 @@ use std::time::Duration;
 use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionCommand, ConnectionId, Cursor, Effect, Eviction, FeedItem,
-    Name, PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreBatch,
+    Name, PresenceWatcher, Principal, PublishCheck, Request, RequestId, Role, SlowConsumerPolicy, StoreBatch,
     StoreRequest, Subscribe, Subscription,
 };
 use futures_util::future::BoxFuture;
@@ -186,7 +186,8 @@ impl Port for BrokerPort {
         label: &str,
     ) -> Result<(Connection, Effects), BrokerError> {
         let is_first_login = !self.has_connected.load(Ordering::Relaxed);
-        let (connection, outbox) = self.broker.connect_socket(principal, vhost, label, is_first_login)?;
+        let (connection, outbox) =
+            self.broker.connect(principal, vhost, label, Role::Socket { is_first_login })?;
         self.has_connected.store(true, Ordering::Relaxed);
         let effects = stream::unfold(outbox, |mut outbox| async move {
             outbox.recv().await.map(|effects| (effects, outbox))

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use framegate_broker::{
-    Broker, BrokerError, Connection, Name, Outbox, Principal, Publish, Published, Reply, Request, Subscribe,
-    Subscription,
+    Broker, BrokerError, Connection, Name, Outbox, Principal, Publish, Published, Reply, Request, Role,
+    Subscribe, Subscription,
 };
 
 use crate::plugin::per_vhost::PerVhost;
@@ -216,6 +216,6 @@ impl Client {
     /// # Errors
     /// Returns the broker's error.
     pub fn connect(&self, label: &str) -> Result<(Connection, Outbox), BrokerError> {
-        self.broker.connect(&self.principal, &self.vhost, label)
+        self.broker.connect(&self.principal, &self.vhost, label, Role::Client)
     }
 }

@@ -7,7 +7,7 @@ mod records;
 
 use framegate_broker::{
     Broker, BrokerError, ConsumerId, Define, Delivery, Effect, Fetch, Lease, Name, Outbox, Outcome, Position,
-    Principal, Query, Reply, Request, RequestId, Settle,
+    Principal, Query, Reply, Request, RequestId, Role, Settle,
 };
 pub use framegate_broker::{KvEntry, KvStore, StoreBatch, StoreRequest, WriteBatch};
 pub use records::{Record, RecordStore};
@@ -43,7 +43,7 @@ pub async fn migrate_queue(
         Err(error) => return Err(error),
     };
     tracing::info!(queue, %vhost, records = remaining, "moving plugin state to the key-value store");
-    let (connection, mut outbox) = broker.connect(&owner, vhost, "migration")?;
+    let (connection, mut outbox) = broker.connect(&owner, vhost, "migration", Role::Client)?;
     while remaining > 0 {
         let fetch = Fetch {
             consumer: CONSUMER,

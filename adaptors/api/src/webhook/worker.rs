@@ -10,7 +10,7 @@ use std::time::Duration;
 use framegate_broker::internal::{DeadLetter, DeliveryOrder, RemovalWatcher};
 use framegate_broker::{
     BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Fetch, Filter,
-    GroupSpec, Lease, Member, Outbox, Outcome, Position, Reply, Request, RequestId, Settle,
+    GroupSpec, Lease, Member, Outbox, Outcome, Position, Reply, Request, RequestId, Role, Settle,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
@@ -207,7 +207,7 @@ impl<H: Handler> Worker<H> {
             };
             let session = async {
                 let (connection, outbox) =
-                    client.broker.connect_internal(&client.principal, &client.vhost, &label)?;
+                    client.broker.connect(&client.principal, &client.vhost, &label, Role::Internal)?;
                 let removals = client.broker.watch_removals();
                 connection.submit(self.join_requests(order)).await?;
                 let session = Session {

@@ -7,7 +7,7 @@ use framegate_adaptor_api::{Client, HttpContext, now_ms};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     BrokerError, Effect, JobEvent, JobEventKind, JobReply, JobRequest, JobWatch, Name, Principal, Reply,
-    Request, RequestId,
+    Request, RequestId, Role,
 };
 use serde_json::json;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
@@ -81,7 +81,7 @@ impl Watcher<'_> {
     async fn serve(&mut self, last_event: &mut Option<u64>) -> Result<(), BrokerError> {
         let client = &self.client;
         let (connection, mut outbox) =
-            client.broker.connect_internal(&client.principal, &client.vhost, NAME)?;
+            client.broker.connect(&client.principal, &client.vhost, NAME, Role::Internal)?;
         let watch = JobRequest::Watch(Some(JobWatch { queue: None, after: *last_event }));
         connection.submit(vec![(RequestId(1), Request::Job(Box::new(watch)))]).await?;
         let mut ticks = interval(SNAPSHOT_INTERVAL);

@@ -16,7 +16,7 @@ use framegate_adaptor_api::{
 };
 use framegate_broker::{
     Access, BrokerError, Connection, Effect, JobEvent, JobReply, JobRequest, JobWatch, Kind, Name, Principal,
-    Reply, Request, RequestId,
+    Reply, Request, RequestId, Role,
 };
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
@@ -207,7 +207,7 @@ impl Service {
     async fn serve(&mut self, calls: &mut mpsc::Receiver<Call>) -> Result<(), BrokerError> {
         let client = &self.client;
         let (connection, mut outbox) =
-            client.broker.connect_internal(&client.principal, &client.vhost, "job webhooks")?;
+            client.broker.connect(&client.principal, &client.vhost, "job webhooks", Role::Internal)?;
         // A stream keeps its timer when a job event interrupts the wait.
         let mut owner_changes =
             pin!(stream::unfold(self.context.authenticator.changes(), |mut changes| async move {

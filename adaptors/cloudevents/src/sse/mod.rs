@@ -18,7 +18,7 @@ use framegate_adaptor_api::http::sse::{AcksOnWrite, StreamRoute, is_event_source
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Clocks, Credentials, LoginError};
 use framegate_broker::feed::From as Start;
-use framegate_broker::{BrokerError, Connection, Cursor, Name, Outbox, Subscribe};
+use framegate_broker::{BrokerError, Connection, Cursor, Name, Outbox, Role, Subscribe};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -165,7 +165,7 @@ fn connect_for_events(
     }
     let label = format!("cloudevents sse {}", patterns.first().map_or("", Name::as_str));
     // The stream already counts against the connection limit.
-    let (connection, outbox) = broker.connect_internal(principal, vhost, &label)?;
+    let (connection, outbox) = broker.connect(principal, vhost, &label, Role::Internal)?;
     tracked.set_broker_connection(connection.id());
     Ok(Some((connection, outbox)))
 }

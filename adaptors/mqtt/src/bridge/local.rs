@@ -6,7 +6,7 @@ use framegate_adaptor_api::broker::routes::bridge::Bridge;
 use framegate_adaptor_api::broker::routes::relay::USER;
 use framegate_adaptor_api::broker::{
     Broker, BrokerError, Browse, Browsed, Connection, ConsumerId, Delivery, Effect, Fetch, Lease, Name,
-    Outbox, Outcome, Principal, Reply, Request, RequestId, Seq, Settle, StoreBatch,
+    Outbox, Outcome, Principal, Reply, Request, RequestId, Role, Seq, Settle, StoreBatch,
 };
 
 const CONSUMER: ConsumerId = ConsumerId(0);
@@ -34,7 +34,7 @@ impl Local {
 
     fn open(broker: &Broker, principal: &Principal, bridge: &Bridge) -> Result<Self, BrokerError> {
         let (connection, outbox) =
-            broker.connect(principal, &bridge.vhost, &format!("bridge {}", bridge.url))?;
+            broker.connect(principal, &bridge.vhost, &format!("bridge {}", bridge.url), Role::Client)?;
         Ok(Self { connection, outbox })
     }
 

@@ -39,10 +39,10 @@ use crate::types::route::RouteTask;
 /// # Examples
 ///
 /// ```
-/// use framegate_broker::{Broker, BrokerError, Effect, Name, Principal, Query, Request, RequestId};
+/// use framegate_broker::{Broker, BrokerError, Effect, Name, Principal, Query, Request, RequestId, Role};
 ///
 /// # async fn example(broker: &Broker, user: &Principal) -> Result<(), BrokerError> {
-/// let (connection, mut outbox) = broker.connect(user, &Name::from_static("/"), "example")?;
+/// let (connection, mut outbox) = broker.connect(user, &Name::from_static("/"), "example", Role::Client)?;
 /// connection.submit(vec![(RequestId(1), Request::Query(Query::Queues))]).await?;
 ///
 /// let effects = outbox.recv().await.unwrap_or_default();
@@ -59,22 +59,25 @@ pub struct Connection {
     fenced_requests: AtomicUsize,
     engine_wait: EngineWait,
     role: Role,
-    /// Whether the churn counts the end of this connection, rather than that of its socket.
-    pub(super) counts_close: bool,
+    /// Whether the connection counts against `connections_max`.
+    is_limited: bool,
     _guard: Arc<ShutdownGuard>,
 }
 
-/// Whom a connection serves. Only clients count against the connection limit.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+/// Whom a connection serves, which decides how it is limited and counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// A client.
     Client,
+    /// A client on a socket that can have several logins in turn, as in an AMQP handshake. The churn counts the
+    /// socket instead, until [`Broker::count_closed_socket`](crate::Broker::count_closed_socket).
+    Socket {
+        /// Whether the socket still has to be counted as opened.
+        is_first_login: bool,
+    },
+    /// A task of the server itself, such as a webhook. It does not count against `connections_max`, so the caller
+    /// must limit the number of such tasks.
     Internal,
-}
-
-impl Role {
-    pub(super) fn of(principal: &Principal) -> Self {
-        if principal.is_internal() { Self::Internal } else { Self::Client }
-    }
 }
 
 impl Connection {
@@ -86,10 +89,12 @@ impl Connection {
         label: &str,
         role: Role,
     ) -> Result<(Self, Outbox), BrokerError> {
-        let id = match role {
-            Role::Client => executor.shared().admission.open_connection()?,
-            Role::Internal => executor.shared().admission.next_connection_id(),
-        };
+        let is_limited = role != Role::Internal && !principal.is_internal();
+        let admission = &executor.shared().admission;
+        let id = if is_limited { admission.open_connection()? } else { admission.next_connection_id() };
+        if !matches!(role, Role::Socket { is_first_login: false }) {
+            executor.shared().churn.count(|churn| &mut churn.connections_opened);
+        }
         let (sender, effects) = mailbox::channel();
         let window =
             Arc::new(Window::within(executor.shared().limits.window_bytes, &executor.shared().unread));
@@ -138,7 +143,7 @@ impl Connection {
             fenced_requests,
             engine_wait: EngineWait::default(),
             role,
-            counts_close: false,
+            is_limited,
             _guard: guard,
         };
         Ok((connection, outbox))
@@ -302,10 +307,10 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         let executor = &self.submitter.executor;
-        if self.role == Role::Client {
+        if self.is_limited {
             executor.shared().admission.close_connection();
         }
-        if self.counts_close {
+        if !matches!(self.role, Role::Socket { .. }) {
             executor.shared().churn.count(|churn| &mut churn.connections_closed);
         }
         if let Some(remote) = executor.shared().remote.get() {

@@ -33,7 +33,6 @@ use std::task::Waker;
 use framegate_storage::{Epoch, Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
 
-use self::connection::Role;
 use self::pending_call::PendingCall;
 use self::transfers::Metered;
 use crate::access::Principal;
@@ -60,7 +59,7 @@ use crate::types::name::Name;
 use crate::types::removal::MessageCounters;
 use crate::types::request::{Reply, Request};
 
-pub use connection::{Connection, Outbox};
+pub use connection::{Connection, Outbox, Role};
 pub use follower::Follower;
 pub use kv::KvStore;
 pub use kv_replica::KvReplica;
@@ -137,31 +136,14 @@ impl Broker {
         principal: &Principal,
         vhost: &Name,
         label: &str,
+        role: Role,
     ) -> Result<(Connection, Outbox), BrokerError> {
-        self.open_counted(principal, vhost, label, Role::of(principal))
+        self.check_vhost(principal, vhost)?;
+        Connection::open(Arc::clone(&self.executor), Arc::clone(&self.guard), principal, vhost, label, role)
+            .inspect_err(|error| self.limit_refusals().observe(error))
     }
 
-    /// Like [`connect`](Self::connect), for a login on a socket that can have several in turn, as in an AMQP
-    /// handshake. The [churn](Self::churn) counts the socket instead: as opened if this is its first login, and as
-    /// closed at [`count_closed_socket`](Self::count_closed_socket).
-    ///
-    /// # Errors
-    /// As for `connect`.
-    pub fn connect_socket(
-        &self,
-        principal: &Principal,
-        vhost: &Name,
-        label: &str,
-        is_first_login: bool,
-    ) -> Result<(Connection, Outbox), BrokerError> {
-        let opened = self.open(principal, vhost, label, Role::of(principal))?;
-        if is_first_login {
-            self.shared().churn.count(|churn| &mut churn.connections_opened);
-        }
-        Ok(opened)
-    }
-
-    /// Counts the end of a socket for which [`connect_socket`](Self::connect_socket) has succeeded.
+    /// Counts the end of a socket that has had a connection with [`Role::Socket`].
     pub fn count_closed_socket(&self) {
         self.shared().churn.count(|churn| &mut churn.connections_closed);
     }
@@ -170,45 +152,6 @@ impl Broker {
     /// keep the broker running.
     pub fn connection_id_source(&self) -> impl Fn() -> u64 + Send + Sync + 'static + use<> {
         self.shared().admission.id_source()
-    }
-
-    /// Like [`connect`](Self::connect), for a task of the server itself, such as a webhook. The connection
-    /// does not count against `connections_max`, so the caller must limit the number of such tasks.
-    ///
-    /// # Errors
-    /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal has no access to it.
-    pub fn connect_internal(
-        &self,
-        principal: &Principal,
-        vhost: &Name,
-        label: &str,
-    ) -> Result<(Connection, Outbox), BrokerError> {
-        self.open_counted(principal, vhost, label, Role::Internal)
-    }
-
-    fn open_counted(
-        &self,
-        principal: &Principal,
-        vhost: &Name,
-        label: &str,
-        role: Role,
-    ) -> Result<(Connection, Outbox), BrokerError> {
-        let (mut connection, outbox) = self.open(principal, vhost, label, role)?;
-        self.shared().churn.count(|churn| &mut churn.connections_opened);
-        connection.counts_close = true;
-        Ok((connection, outbox))
-    }
-
-    fn open(
-        &self,
-        principal: &Principal,
-        vhost: &Name,
-        label: &str,
-        role: Role,
-    ) -> Result<(Connection, Outbox), BrokerError> {
-        self.check_vhost(principal, vhost)?;
-        Connection::open(Arc::clone(&self.executor), Arc::clone(&self.guard), principal, vhost, label, role)
-            .inspect_err(|error| self.limit_refusals().observe(error))
     }
 
     /// Makes one request without a connection. Messages pulled this way are settled by token.

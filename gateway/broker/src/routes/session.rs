@@ -2,7 +2,7 @@
 
 use super::spec::{End, RouteSpec};
 use crate::access::Principal;
-use crate::handle::{Broker, Connection, Outbox};
+use crate::handle::{Broker, Connection, Outbox, Role};
 use crate::shared::Shared;
 use crate::types::error::BrokerError;
 use crate::types::ids::{RequestId, Seq};
@@ -37,7 +37,7 @@ impl Session {
         vhost: &Name,
         label: &str,
     ) -> Result<Self, BrokerError> {
-        let (connection, outbox) = broker.connect(principal, vhost, label)?;
+        let (connection, outbox) = broker.connect(principal, vhost, label, Role::Client)?;
         Ok(Self { connection, outbox, last_request: 0 })
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use framegate_broker::{
     Answer, Broker, BrokerError, Config, Connection, Consume, ConsumerId, Define, Delivery, Effect, Lease,
     Limits, Name, Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Reply, Request,
-    RequestId, Seq, Settle,
+    RequestId, Role, Seq, Settle,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -71,7 +71,8 @@ pub struct Client {
 
 impl Client {
     pub fn new(broker: &Broker) -> Self {
-        let (connection, outbox) = broker.connect(&anyone(), &name("/"), "test").expect("connect failed");
+        let (connection, outbox) =
+            broker.connect(&anyone(), &name("/"), "test", Role::Client).expect("connect failed");
         Self { connection, outbox, last_request_id: 0, buffered: VecDeque::new() }
     }
 

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, Response, StatusCode};
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::{Client, Warnings};
 use framegate_broker::external::EngineFailure;
-use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId};
+use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId, Role};
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 
@@ -198,7 +198,7 @@ async fn publish_pipelined(
 ) -> Result<Vec<(usize, BrokerError)>, BrokerError> {
     // The limit on HTTP connections bounds these connections.
     let (connection, mut outbox) =
-        client.broker.connect_internal(&client.principal, &client.vhost, "http batch")?;
+        client.broker.connect(&client.principal, &client.vhost, "http batch", Role::Internal)?;
     let mut unanswered = publishes.len();
     let mut requests = Vec::with_capacity(unanswered);
     for (publish, id) in publishes.into_iter().zip(1..) {

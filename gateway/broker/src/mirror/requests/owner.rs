@@ -22,7 +22,7 @@ use super::message::{PublishBatch, ToMirror, ToOwner, UserPages};
 use super::publish_server::{self, AdmitPublishes};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
 use crate::access::{AccessRules, Grant, Principal, Revocation};
-use crate::handle::{Broker, Connection, Outbox};
+use crate::handle::{Broker, Connection, Outbox, Role};
 use crate::mirror::Channel;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
 use crate::types::connection::ConnectionCommand;
@@ -121,7 +121,7 @@ async fn dispatch(
 fn connect(broker: &Broker, peer: &RemotePeer) -> Result<(Connection, Outbox), BrokerError> {
     let grant = Grant::new(peer.vhost.clone(), AccessRules::new(None, None, None));
     let principal = Principal::new(peer.user.clone(), Vec::new(), vec![grant]);
-    broker.connect_internal(&principal, &peer.vhost, &peer.label)
+    broker.connect(&principal, &peer.vhost, &peer.label, Role::Internal)
 }
 
 async fn serve_client(
