@@ -253,7 +253,7 @@ async fn failed_fetches_lose_no_message_and_skip_no_event() {
             // Each of the three bodies has its own block. A retry shows that the first failure has been handled.
             let retried = || remote.failed_fetches.lock().expect("lock").values().filter(|n| **n > 1).count();
             wait_until(|| retried() == 3);
-            assert_eq!(broker.read_alarms(), alarms);
+            assert_eq!(broker.alarms().unreadable, alarms);
             *remote.fetch_fault.lock().expect("lock") = None;
         });
         assert!(matches!(&items[..], [FeedItem::Event(event)] if text(&event.frame) == "event"));

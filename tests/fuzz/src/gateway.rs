@@ -115,7 +115,9 @@ impl Gateway {
             views: Views::default(),
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(http.broker.wake_subscribers());
+        tasks.spawn(
+            http.broker.wake_subscribers(|wakers| wakers.into_iter().for_each(std::task::Waker::wake)),
+        );
         Self {
             store,
             principal: principal(),

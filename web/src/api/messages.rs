@@ -197,11 +197,8 @@ async fn move_messages(admin: Admin, Path(source): Path<String>, bytes: Bytes) -
     let MoveBody { target, origin, count } = body(&bytes)?;
     let source = queue_name(&source)?;
     let target = queue_name(&target)?;
-    let count = count.map(u64::from);
-    let moved = match origin {
-        Some(origin) => vhost.move_dead_letters(&source, &target, &queue_name(&origin)?, count).await?,
-        None => vhost.move_messages(&source, &target, count).await?,
-    };
+    let origin = origin.as_deref().map(queue_name).transpose()?;
+    let moved = vhost.move_messages(&source, &target, origin, count.map(u64::from)).await?;
     let stopped_by = moved.stopped_by.map(|error| error.to_string());
     Ok(Json::ok(json!({ "moved": moved.count, "remaining": moved.remaining, "stopped_by": stopped_by })))
 }

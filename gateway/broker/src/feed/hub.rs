@@ -50,12 +50,12 @@ impl Hub {
         }
     }
 
-    /// Runs the hub. Dropping the future performs all pending wake-ups.
+    #[cfg(any(test, feature = "measure"))]
     pub(crate) async fn run(self) {
         self.run_with(|wakers| wakers.into_iter().for_each(Waker::wake)).await;
     }
 
-    /// Like [`run`](Self::run), but passes the wakers of each watch to `wake`.
+    /// Passes the wakers of each watch to `wake`. Dropping the future performs all pending wake-ups.
     pub(crate) async fn run_with(self, wake: fn(Vec<Waker>)) {
         let running = RunnerGuard::new(&self.0);
         let mut wakers = Wakers::new();

@@ -297,15 +297,11 @@ impl Broker {
         }
     }
 
-    /// Returns a future that wakes the subscribers of busy topics, which the shard otherwise does itself.
+    /// Returns a future that wakes the subscribers of busy topics, which the shard otherwise does itself. It passes
+    /// their wakers to `wake`, which must wake them all.
     ///
     /// Spawn it once, on the subscribers' runtime. It never completes.
-    pub fn wake_subscribers(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.shared().hub.clone().run()
-    }
-
-    /// Like [`wake_subscribers`](Self::wake_subscribers), but passes their wakers to `wake`, which must wake them all.
-    pub fn wake_subscribers_with(&self, wake: fn(Vec<Waker>)) -> impl Future<Output = ()> + Send + use<> {
+    pub fn wake_subscribers(&self, wake: fn(Vec<Waker>)) -> impl Future<Output = ()> + Send + use<> {
         self.shared().hub.clone().run_with(wake)
     }
 
@@ -399,12 +395,6 @@ impl Broker {
     #[must_use]
     pub fn message_counters(&self) -> &MessageCounters {
         &self.shared().messages
-    }
-
-    /// Returns the number of queues, consumer groups, topics and plugin keys with unreadable stored data.
-    #[must_use]
-    pub fn read_alarms(&self) -> usize {
-        self.shared().read_alarm.count()
     }
 
     /// Waits until publishers are not blocked, so that a request refused with `Blocked` can be retried.

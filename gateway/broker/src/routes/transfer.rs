@@ -32,7 +32,8 @@ pub struct Moved {
 impl Broker {
     /// Moves up to `count` messages from `source` to the tail of `target`, and returns once that is durable.
     /// It takes the [parked](crate::QueueStats::parked) messages first, then the ready ones, and no more of either
-    /// than there are at the call.
+    /// than there are at the call. With `origin`, it moves only the messages that this queue, which need not exist,
+    /// was the last to dead-letter. The others keep their positions.
     ///
     /// A message leaves the source in the block that adds it to the target, so a crash neither loses nor
     /// duplicates it. It keeps its headers, priority and dead-letter history, and its TTL starts again. Like
@@ -55,26 +56,31 @@ impl Broker {
         vhost: &Name,
         source: &Name,
         target: &Name,
+        origin: Option<&Name>,
         count: u64,
     ) -> Result<Moved, BrokerError> {
-        self.transfer(principal, vhost, source, target, None, count).await
-    }
-
-    /// Like [`move_messages`](Self::move_messages), but moves only the messages that `origin` was the last
-    /// queue to dead-letter. The others keep their positions.
-    ///
-    /// # Errors
-    /// As for `move_messages`. `origin` need not exist.
-    pub async fn move_dead_letters(
-        &self,
-        principal: &Principal,
-        vhost: &Name,
-        source: &Name,
-        target: &Name,
-        origin: &Name,
-        count: u64,
-    ) -> Result<Moved, BrokerError> {
-        self.transfer(principal, vhost, source, target, Some(origin), count).await
+        principal.check(Access::Read, Kind::Queue, source, vhost)?;
+        principal.check(Access::Write, Kind::Queue, target, vhost)?;
+        check_distinct(source, target)?;
+        let stats = self.queue_statistics(principal, vhost, source).await?;
+        self.queue_statistics(principal, vhost, target).await?;
+        let transfer = Transfer {
+            session: Session::connect(self, principal, vhost, &format!("move {source} to {target}"))?,
+            source: source.clone(),
+            target: Endpoint::Queue(target.clone()),
+            origin: origin.cloned(),
+            unexamined: stats.ready,
+            parked: stats.parked,
+            moved: Moved { count: 0, remaining: stats.ready, stopped_by: None },
+        };
+        // A session that is dropped with leases would count them against the source's delivery limit, so the
+        // transfer has its own task, which always closes the session.
+        let (reply, result) = oneshot::channel();
+        tokio::spawn(transfer.run(count, reply));
+        match result.await.map_err(|_| BrokerError::Stopping)? {
+            Moved { count: 0, stopped_by: Some(error), .. } => Err(error),
+            moved => Ok(moved),
+        }
     }
 
     /// Deletes one message that no consumer holds, and returns once that is durable. Returns `false` if the queue
@@ -108,39 +114,6 @@ impl Broker {
         check_distinct(&source, target)?;
         let mut session = Session::connect(self, principal, &vhost, &format!("move {source} to {target}"))?;
         session.take(source, message.seq, Some(Box::new((Endpoint::Queue(target.clone()), message)))).await
-    }
-
-    async fn transfer(
-        &self,
-        principal: &Principal,
-        vhost: &Name,
-        source: &Name,
-        target: &Name,
-        origin: Option<&Name>,
-        count: u64,
-    ) -> Result<Moved, BrokerError> {
-        principal.check(Access::Read, Kind::Queue, source, vhost)?;
-        principal.check(Access::Write, Kind::Queue, target, vhost)?;
-        check_distinct(source, target)?;
-        let stats = self.queue_statistics(principal, vhost, source).await?;
-        self.queue_statistics(principal, vhost, target).await?;
-        let transfer = Transfer {
-            session: Session::connect(self, principal, vhost, &format!("move {source} to {target}"))?,
-            source: source.clone(),
-            target: Endpoint::Queue(target.clone()),
-            origin: origin.cloned(),
-            unexamined: stats.ready,
-            parked: stats.parked,
-            moved: Moved { count: 0, remaining: stats.ready, stopped_by: None },
-        };
-        // A session that is dropped with leases would count them against the source's delivery limit, so the
-        // transfer has its own task, which always closes the session.
-        let (reply, result) = oneshot::channel();
-        tokio::spawn(transfer.run(count, reply));
-        match result.await.map_err(|_| BrokerError::Stopping)? {
-            Moved { count: 0, stopped_by: Some(error), .. } => Err(error),
-            moved => Ok(moved),
-        }
     }
 }
 

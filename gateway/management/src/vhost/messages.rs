@@ -168,25 +168,28 @@ impl VhostAdmin {
     /// Moves up to `count` parked and ready messages, or all of them, to another queue.
     ///
     /// No crash loses or duplicates a message. The move continues if the request is cancelled.
+    ///
+    /// With `origin`, it moves only the messages that this queue was the last to dead-letter.
     pub async fn move_messages(
         &self,
         source: &Name,
         target: &Name,
+        origin: Option<Name>,
         count: Option<u64>,
     ) -> Result<Moved, Error> {
-        self.transfer(source, target, None, count).await
-    }
-
-    /// Like [`move_messages`](Self::move_messages), but moves only the messages that `origin` was the last
-    /// queue to dead-letter.
-    pub async fn move_dead_letters(
-        &self,
-        source: &Name,
-        target: &Name,
-        origin: &Name,
-        count: Option<u64>,
-    ) -> Result<Moved, Error> {
-        self.transfer(source, target, Some(origin.clone()), count).await
+        self.caller.require(Role::Operator)?;
+        let admin = self.clone();
+        let source = source.clone();
+        let target = target.clone();
+        complete(async move {
+            let Client { broker, principal, vhost } = &admin.client;
+            let count = count.unwrap_or(u64::MAX);
+            let moved =
+                broker.move_messages(principal, vhost, &source, &target, origin.as_ref(), count).await?;
+            admin.audit("move messages", &format!("{} from {source} to {target}", moved.count));
+            Ok(moved)
+        })
+        .await
     }
 
     /// Deletes one message that no consumer holds.
@@ -247,32 +250,6 @@ impl VhostAdmin {
             is_moved.then_some(target).ok_or_else(|| unknown_message(&queue, seq))
         };
         self.logged("move message", &object, transfer).await
-    }
-
-    async fn transfer(
-        &self,
-        source: &Name,
-        target: &Name,
-        origin: Option<Name>,
-        count: Option<u64>,
-    ) -> Result<Moved, Error> {
-        self.caller.require(Role::Operator)?;
-        let admin = self.clone();
-        let source = source.clone();
-        let target = target.clone();
-        complete(async move {
-            let Client { broker, principal, vhost } = &admin.client;
-            let count = count.unwrap_or(u64::MAX);
-            let moved = match &origin {
-                Some(origin) => {
-                    broker.move_dead_letters(principal, vhost, &source, &target, origin, count).await?
-                }
-                None => broker.move_messages(principal, vhost, &source, &target, count).await?,
-            };
-            admin.audit("move messages", &format!("{} from {source} to {target}", moved.count));
-            Ok(moved)
-        })
-        .await
     }
 
     async fn fetch(&self, queue: &Name) -> Result<(Option<Delivery>, u64), Error> {

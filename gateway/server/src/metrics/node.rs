@@ -178,7 +178,7 @@ fn collect_storage(samples: &mut Samples, shard: &LocalShard) {
     samples.counter("storage_written_bytes", help, usage.bytes_written);
     samples.counter("storage_read_bytes", "Bytes read for message bodies", usage.bytes_read);
     let help = "Queues, consumer groups and topics paused at a message that cannot be read";
-    samples.gauge("storage_read_alarms", help, shard.broker().read_alarms() as u64);
+    samples.gauge("storage_read_alarms", help, shard.broker().alarms().unreadable);
 }
 
 fn collect_cluster(samples: &mut Samples, node: &Node) {

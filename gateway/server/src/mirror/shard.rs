@@ -70,7 +70,7 @@ impl MirrorShard {
         state.get_or_init(|| broker.limit_refusals().clone());
         identity.install(&state);
         let draining = watch::Sender::new(false);
-        let waker = Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries));
+        let waker = Box::pin(broker.wake_subscribers(fan_out::spawn_deliveries));
         let mut on_drain = draining.subscribe();
         task::spawn(async move { until_signalled(&mut on_drain, waker).await });
         let context = node.http_context(broker, adaptors, &state, draining.subscribe());

@@ -76,7 +76,7 @@ impl LocalShard {
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));
         let [draining, stopped, abort] = [false; 3].map(watch::Sender::new);
-        let waker = Box::pin(broker.wake_subscribers_with(fan_out::spawn_deliveries));
+        let waker = Box::pin(broker.wake_subscribers(fan_out::spawn_deliveries));
         let mut on_stop = stopped.subscribe();
         task::spawn(async move { until_signalled(&mut on_stop, waker).await });
         let batches = Box::pin(pipe_waker::run(Box::pin(broker.batch_calls())));

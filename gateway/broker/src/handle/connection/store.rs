@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::{Connection, Submitter};
 use crate::destination;
-use crate::handle::{Broker, KvStore, blob, external, route};
+use crate::handle::{blob, external, route};
 use crate::limits::{
     BATCH_FANOUT_BYTES_MAX, KV_PAGE_ENTRIES_MAX, SESSION_BATCH_BYTES_MAX, SESSION_BATCH_WRITES_MAX,
     SESSION_KEY_BYTES_MAX, SESSION_VALUE_BYTES_MAX,
@@ -21,16 +21,6 @@ use crate::types::name::Name;
 use crate::types::request::{Answer, Reply, Request};
 use crate::types::session::{Retain, SessionRequest, SessionSpec};
 use crate::types::session_store::{Eviction, NAMESPACE_PREFIX, StoreBatch, StoreRequest};
-
-impl Broker {
-    /// Returns the keys that the sessions of `protocol` have in a vhost, for example to expire them.
-    ///
-    /// # Errors
-    /// `Invalid` if the protocol's name is too long.
-    pub fn session_store(&self, vhost: &Name, protocol: &str) -> Result<KvStore, BrokerError> {
-        Ok(KvStore::new(Arc::clone(&self.executor), vhost.clone(), namespace(protocol)?))
-    }
-}
 
 impl Connection {
     /// Submits a request for the keys or claims that the sessions of `protocol` have in this vhost. An
