@@ -51,7 +51,7 @@ pub(crate) async fn q12_deep_queue(fixture: &mut Fixture) -> String {
     drop(client);
     let mut client = Client::new(&broker);
     assert_eq!(counts(&mut client, "q").await, (MESSAGES, 0));
-    let cached = broker.metrics().cache_bytes.load(Ordering::Relaxed);
+    let cached = broker.admin().metrics().cache_bytes.load(Ordering::Relaxed);
     assert!(cached <= (CACHE_BYTES + 16 * BODY_BYTES) as u64, "{cached} bytes are cached");
     drop(client);
     let broker = fixture.restart().await;
@@ -70,7 +70,7 @@ pub(crate) async fn q12_deep_queue(fixture: &mut Fixture) -> String {
         }
     }
     assert_eq!(counts(&mut client, "q").await, (0, 0));
-    let cached = broker.metrics().cache_bytes.load(Ordering::Relaxed);
+    let cached = broker.admin().metrics().cache_bytes.load(Ordering::Relaxed);
     assert!(cached <= (CACHE_BYTES + 16 * BODY_BYTES) as u64, "{cached} bytes are cached");
     "100,000 messages, 4 MiB cache: order and bodies; not measured: 10^6 messages, RSS, head latency"
         .to_owned()

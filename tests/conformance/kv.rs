@@ -107,7 +107,7 @@ async fn committed_values_survive_compaction_and_power_cuts() {
     for round in 0..3 {
         let (broker, store) = start(&files);
         assert!(entries(&store, "").await == Vec::from_iter(model.clone()), "after power cut {round}");
-        let metrics = broker.metrics();
+        let metrics = broker.admin().metrics();
         let mut step = 0;
         while [&metrics.relocated_bodies, &metrics.extents_released]
             .iter()

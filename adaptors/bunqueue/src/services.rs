@@ -66,7 +66,7 @@ impl Services {
 
 /// Sets `end` at shutdown, or when the vhost is deleted. A new vhost of that name then gets new services.
 async fn end_with_vhost(listener: HttpContext, vhost: Name, end: watch::Sender<bool>) {
-    let mut changes = listener.broker.watch_vhosts();
+    let mut changes = listener.broker.admin().watch_vhosts();
     let deleted = async { drop(changes.wait_for(|()| !listener.broker.has_vhost(&vhost)).await) };
     tokio::select! {
         () = stopped(listener.stopping.clone()) => {}
@@ -80,11 +80,11 @@ async fn end_with_vhost(listener: HttpContext, vhost: Name, end: watch::Sender<b
 
 /// Starts the stored webhooks of each vhost of the shard, which must not wait for a request to that vhost.
 pub(crate) async fn resume_webhooks(listener: HttpContext) {
-    let mut changes = listener.broker.watch_vhosts();
+    let mut changes = listener.broker.admin().watch_vhosts();
     let resume = async {
         let mut checked = HashSet::new();
         loop {
-            let served = HashSet::<Name>::from_iter(listener.broker.vhosts());
+            let served = HashSet::<Name>::from_iter(listener.broker.admin().vhosts());
             for vhost in served.difference(&checked).filter(|vhost| **vhost != listener.vhost) {
                 let stored = RecordStore::<Webhook>::new(&listener.broker, vhost).load().await;
                 if stored.is_ok_and(|webhooks| !webhooks.is_empty()) {

@@ -53,7 +53,7 @@ async fn dead_letter_cycle_through_the_engine_ends() {
     gateway.publish(event("orders.new", "x")).await;
     gateway.wait_for_reads(2).await;
     // The topic, the queue, the outbound queue and the topic again.
-    assert_eq!(gateway.broker.message_counters().added(), 4);
+    assert_eq!(gateway.broker.admin().message_counters().added(), 4);
 }
 
 #[tokio::test]
@@ -140,7 +140,7 @@ async fn broker_event_causes_no_event_after_passing_through_the_engine() {
     gateway.publish(event("local", "x")).await;
     gateway.wait_for_reads(1).await;
     // The local topic, the event in its queue, the outbound queue and the copy of the engine's topic.
-    assert_eq!(gateway.broker.message_counters().added(), 4);
+    assert_eq!(gateway.broker.admin().message_counters().added(), 4);
 }
 
 #[tokio::test]

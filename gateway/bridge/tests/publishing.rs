@@ -212,7 +212,7 @@ async fn the_schema_of_a_bound_queue_applies_before_the_engine() {
     let gateway = setup.start();
     gateway.bind("work", "orders.new", Default::default()).await;
     let schema = Schema::from_json("order", &json!({"pattern": "work", "schema": false}), COMPILER).unwrap();
-    gateway.broker.schemas(&name("/")).put(schema).await.unwrap();
+    gateway.broker.admin().schemas(&name("/")).put(schema).await.unwrap();
     for delay_ms in [0, 1] {
         let result = gateway.call(Request::Publish(Publish { delay_ms, ..event("orders.new", "x") })).await;
         assert!(matches!(result, Err(BrokerError::SchemaViolation { .. })), "{result:?}");

@@ -163,8 +163,8 @@ async fn run(jobs: u64, dir: &Path) -> Result<f64, BoxError> {
     }
     let full_mb = resident_mb();
     let gauge = |gauge: &AtomicU64| gauge.load(Relaxed) as f64 / 1e6;
-    let index_mb = gauge(&broker.metrics().index_bytes);
-    let cache_mb = gauge(&broker.metrics().cache_bytes);
+    let index_mb = gauge(&broker.admin().metrics().index_bytes);
+    let cache_mb = gauge(&broker.admin().metrics().cache_bytes);
     drop(client);
     broker.stop().await?;
     drop(broker);
@@ -176,7 +176,7 @@ async fn run(jobs: u64, dir: &Path) -> Result<f64, BoxError> {
         return Err(format!("{counts:?} before, and {recovered:?} after the start").into());
     }
     let started_mb = resident_mb();
-    let scanned = || broker.metrics().slots_looked_at.load(Relaxed);
+    let scanned = || broker.admin().metrics().slots_looked_at.load(Relaxed);
     let started = Instant::now();
     let scanned_before = scanned();
     let mut pulled = 0;

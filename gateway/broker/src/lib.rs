@@ -72,7 +72,7 @@ pub use access::topic_grant::TopicGrant;
 pub use access::{AccessRules, Grant, LoginValidator, Principal, Revocation, UserLimits};
 pub use clock::CalendarClock;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
-pub use handle::{Broker, Connection, Follower, KvStore, Outbox, Role};
+pub use handle::{Admin, Broker, Connection, Follower, KvStore, Outbox, Role};
 pub use handle::{KvReplica, PublishCheck};
 pub use histogram::{Histogram, Latencies};
 pub use inspect::{

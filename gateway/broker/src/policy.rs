@@ -1,6 +1,6 @@
 //! Policies, which change the limits, expiry, dead-lettering and retention of existing and future objects.
 //!
-//! Start with [`Broker::policies`](crate::Broker::policies).
+//! Start with [`Admin::policies`](crate::Admin::policies).
 
 pub use crate::handle::Policies;
 pub use crate::types::policy::{

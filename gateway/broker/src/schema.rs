@@ -1,6 +1,6 @@
 //! JSON Schemas, which the payloads that clients publish to a topic or queue must match.
 //!
-//! Start with [`Broker::schemas`](crate::Broker::schemas).
+//! Start with [`Admin::schemas`](crate::Admin::schemas).
 
 pub use crate::handle::Schemas;
 pub use crate::types::schema::Schema;

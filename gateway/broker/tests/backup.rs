@@ -91,7 +91,7 @@ async fn sample() -> Vec<u8> {
     broker.kv_store(&name("/"), "plugin").put("key", b"value").await.expect("put failed");
     let body = json!({ "pattern": "^q$", "definition": { "max-length": 9 } });
     let policy = Policy::from_json(PolicyKind::Regular, "cap", &body).expect("valid policy");
-    broker.policies(&name("/")).put(policy).await.expect("put failed");
+    broker.admin().policies(&name("/")).put(policy).await.expect("put failed");
     collect(begin(&broker).await)
 }
 
@@ -103,7 +103,7 @@ async fn check_sample(section: &[u8]) {
     assert_eq!(drain(&broker, "q").await, ["leased", "ready"]);
     let value = broker.kv_store(&name("/"), "plugin").get("key").await.expect("get failed");
     assert_eq!(value.as_deref(), Some(&b"value"[..]));
-    assert_eq!(broker.policies(&name("/")).applied_to_queue(&name("q")).policy, Some(name("cap")));
+    assert_eq!(broker.admin().policies(&name("/")).applied_to_queue(&name("q")).policy, Some(name("cap")));
     assert!(broker.call(&anyone(), &name("/"), Request::Query(Query::Topic(name("t")))).await.is_ok());
 }
 
@@ -155,9 +155,9 @@ async fn compaction_keeps_the_bodies_of_a_backup_until_it_ends() {
         client.call(Request::Define(Define::Purge(name("q")))).await.expect("purge failed");
         client.put("q", &bodies[1]).await;
     };
-    let snapshots = || broker.metrics().snapshots.load(Ordering::Relaxed);
+    let snapshots = || broker.admin().metrics().snapshots.load(Ordering::Relaxed);
     let before = snapshots();
-    let released = || broker.metrics().extents_released.load(Ordering::Relaxed);
+    let released = || broker.admin().metrics().extents_released.load(Ordering::Relaxed);
     while snapshots() < before + 6 || released() < 2 {
         churn().await;
     }

@@ -48,7 +48,7 @@ async fn a_run_of_publishes_is_routed_once_and_keeps_its_order() {
     client.declare("b").await;
     let batch = (0..100).map(|n| publish("", if n == 50 { "b" } else { "a" }, frame(&n.to_string())));
     assert!(submit(&broker, &anyone(), batch.collect()).await.iter().all(Option::is_none));
-    assert_eq!(broker.metrics().binding_comparisons.load(Ordering::Relaxed), 3);
+    assert_eq!(broker.admin().metrics().binding_comparisons.load(Ordering::Relaxed), 3);
     client.consume(1, "a", None).await;
     let expected: Vec<_> = (0..100).filter(|n| *n != 50).map(|n| n.to_string()).collect();
     assert_eq!(client.texts(99).await, expected);

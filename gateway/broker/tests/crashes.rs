@@ -91,7 +91,7 @@ async fn recovery_matches_the_log_at_every_crash_point() {
     let broker = Broker::start(store, Config { limits, ..Config::default() }).expect("start failed");
     let mut client = Client::new(&broker);
     run_script(&mut client, &mirror).await;
-    let metrics = broker.metrics();
+    let metrics = broker.admin().metrics();
     // `extents_released` counts deleted segments, and `relocated_bodies` counts bodies relocated by compaction.
     let counts = [&metrics.snapshots, &metrics.extents_released, &metrics.relocated_bodies];
     let counts = counts.map(|counter| counter.load(Ordering::Relaxed));

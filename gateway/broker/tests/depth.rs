@@ -111,7 +111,7 @@ async fn pull_cost(messages: u64, depth: u64, read_ahead_bytes_max: usize) -> (u
     let (broker, journal) = start(&files, read_ahead_bytes_max, &blocking_reads);
     let mut client = Client::new(&broker);
     let read = || journal.usage(ShardId(0)).bytes_read;
-    let scanned = || broker.metrics().slots_looked_at.load(Relaxed);
+    let scanned = || broker.admin().metrics().slots_looked_at.load(Relaxed);
     // The reply waits for the startup record to be durable, so the queue is open for the first pull.
     client.declare("another").await;
     let scanned_before = scanned();
@@ -140,7 +140,7 @@ async fn pull_cost(messages: u64, depth: u64, read_ahead_bytes_max: usize) -> (u
     client.declare("last").await;
     let cost = (scanned() - scanned_before, read() - read_before);
     if messages == depth {
-        assert_eq!(broker.metrics().bodies_loaded.load(Relaxed), messages, "each body is read once");
+        assert_eq!(broker.admin().metrics().bodies_loaded.load(Relaxed), messages, "each body is read once");
     }
     assert_eq!(blocking_reads.load(Relaxed), 0, "bodies were read outside the reader pool");
     drop(client);

@@ -199,7 +199,7 @@ async fn full_disk_blocks_publishers_but_not_consumers() {
             // Short writes make the disk fill up partway through a block.
             faults.write_bytes_max = Some(1000);
         });
-        let blocked = &broker.metrics().held_disk_full;
+        let blocked = &broker.admin().metrics().held_disk_full;
         let mut second = Publisher::new(&broker, 1000);
         let mut third = Publisher::new(&broker, 2000);
         let mut image = None;

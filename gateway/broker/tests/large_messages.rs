@@ -147,7 +147,7 @@ async fn bodies_near_the_blob_threshold_round_trip_and_corruption_is_detected() 
     let mut client = Client::new(&broker);
     client.consume(1, "large", None).await;
     assert!(client.delivery().await.frame.as_bytes() == &frames[0]);
-    while broker.alarms().unreadable == 0 {
+    while broker.admin().alarms().unreadable == 0 {
         tokio::task::yield_now().await;
     }
     bytes[middle] ^= 1;

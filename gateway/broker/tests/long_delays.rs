@@ -149,7 +149,7 @@ impl Workload {
                 usage = journal.usage(ShardId(0));
             }
         }
-        let metrics = broker.metrics();
+        let metrics = broker.admin().metrics();
         let log = journal.metrics();
         let published = metrics.published_bytes.load(Relaxed);
         let written = log.bytes_written.load(Relaxed);

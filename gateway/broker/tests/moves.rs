@@ -12,7 +12,7 @@ async fn move_messages(
     target: &str,
     count: u64,
 ) -> Result<Moved, BrokerError> {
-    broker.move_messages(&anyone(), &name("/"), &name(source), &name(target), None, count).await
+    broker.admin().move_messages(&anyone(), &name("/"), &name(source), &name(target), None, count).await
 }
 
 /// Declares the queue `source` with the messages `0..count`, and returns their bodies.
@@ -87,8 +87,10 @@ async fn move_needs_two_existing_queues_and_permissions_on_both() {
     }
     for (pattern, refused) in [("^source$", "target"), ("^target$", "source")] {
         let reader = Principal::reader(name("ann"), name("/"), pattern);
-        let result =
-            broker.move_messages(&reader, &name("/"), &name("source"), &name("target"), None, 1).await;
+        let result = broker
+            .admin()
+            .move_messages(&reader, &name("/"), &name("source"), &name("target"), None, 1)
+            .await;
         assert!(
             matches!(&result, Err(BrokerError::Forbidden { name, .. }) if *name == refused),
             "{result:?}"

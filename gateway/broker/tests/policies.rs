@@ -29,7 +29,7 @@ impl Fixture {
 
     fn on(store: MemoryStore) -> Self {
         let broker = start_on(&store, Limits { cache_bytes_max: 0, ..Limits::default() });
-        Self { client: Client::new(&broker), policies: broker.policies(&name("/")), store, broker }
+        Self { client: Client::new(&broker), policies: broker.admin().policies(&name("/")), store, broker }
     }
 
     async fn restart(self) -> Self {
@@ -411,10 +411,10 @@ async fn policies_belong_to_their_vhost_and_are_limited() {
     let mut f = Fixture::new();
     let vhost = name("shop");
     let body = on("q", json!({ "max-length": 1 }));
-    let policies = f.broker.policies(&vhost);
+    let policies = f.broker.admin().policies(&vhost);
     let put = async |n: usize| policies.put(parse(PolicyKind::Regular, &n.to_string(), &body)).await;
     assert!(matches!(put(0).await, Err(PolicyError::Broker(BrokerError::NotFound { .. }))));
-    f.broker.add_vhost(&vhost).await.expect("add failed");
+    f.broker.admin().add_vhost(&vhost).await.expect("add failed");
     for n in 0..POLICIES_MAX {
         assert_eq!(put(n).await, Ok(true));
     }
@@ -422,21 +422,21 @@ async fn policies_belong_to_their_vhost_and_are_limited() {
     f.client.declare("q").await;
     assert_eq!(f.in_force("q").await.length_max, None);
 
-    f.broker.remove_vhost(&vhost).await.expect("removal failed");
+    f.broker.admin().remove_vhost(&vhost).await.expect("removal failed");
     assert_eq!(policies.list(PolicyKind::Regular), []);
-    assert_eq!(f.restart().await.broker.policies(&vhost).list(PolicyKind::Regular), []);
+    assert_eq!(f.restart().await.broker.admin().policies(&vhost).list(PolicyKind::Regular), []);
 }
 
 #[tokio::test]
 async fn a_vhost_that_stores_only_a_policy_applies_it_after_a_restart() {
     let f = Fixture::new();
     let vhost = name("shop");
-    f.broker.add_vhost(&vhost).await.expect("add failed");
+    f.broker.admin().add_vhost(&vhost).await.expect("add failed");
     let policy =
         parse(PolicyKind::Regular, "ae", &on("direct", json!({ "alternate-exchange": "amq.fanout" })));
-    f.broker.policies(&vhost).put(policy).await.expect("put failed");
+    f.broker.admin().policies(&vhost).put(policy).await.expect("put failed");
     let f = f.restart().await;
-    f.broker.add_vhost(&vhost).await.expect("add failed");
+    f.broker.admin().add_vhost(&vhost).await.expect("add failed");
 
     let call = async |request| f.broker.call(&anyone(), &vhost, request).await.expect("request failed");
     let target = BindTarget::Queue(name("q"));

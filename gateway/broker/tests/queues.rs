@@ -359,7 +359,9 @@ async fn bodies_that_do_not_fit_the_cache_are_read_back_in_order() {
     for n in 0..1000 {
         client.put("q", &format!("{n}-{body}")).await;
     }
-    assert!(broker.metrics().cache_bytes.load(std::sync::atomic::Ordering::Relaxed) <= 64 * 1024 + 2048);
+    assert!(
+        broker.admin().metrics().cache_bytes.load(std::sync::atomic::Ordering::Relaxed) <= 64 * 1024 + 2048
+    );
     client.consume(1, "q", Some(50)).await;
     for n in 0..1000 {
         let delivery = client.delivery().await;
@@ -388,7 +390,7 @@ async fn transient_messages_spill_to_the_log_but_do_not_survive_a_restart() {
         }
     }
     // Spilled bodies leave the cache once the store has accepted their block.
-    while broker.metrics().cache_bytes.load(std::sync::atomic::Ordering::Relaxed) > 64 * 1024 + 4096 {
+    while broker.admin().metrics().cache_bytes.load(std::sync::atomic::Ordering::Relaxed) > 64 * 1024 + 4096 {
         client.call(Request::Query(Query::Stats)).await.expect("stats query failed");
     }
     for (id, queue) in [(1, "durable"), (2, "volatile")] {

@@ -161,9 +161,9 @@ async fn barrier(broker: &Broker) {
     let stats =
         || async { broker.call(&anyone(), &name("/"), Request::Query(Query::Stats)).await.expect("stats") };
     stats().await;
-    let passes = broker.metrics().passes.load(Ordering::Relaxed);
+    let passes = broker.admin().metrics().passes.load(Ordering::Relaxed);
     stats().await;
-    wait_until(|| broker.metrics().passes.load(Ordering::Relaxed) > passes);
+    wait_until(|| broker.admin().metrics().passes.load(Ordering::Relaxed) > passes);
 }
 
 #[tokio::test]
@@ -253,7 +253,7 @@ async fn failed_fetches_lose_no_message_and_skip_no_event() {
             // Each of the three bodies has its own block. A retry shows that the first failure has been handled.
             let retried = || remote.failed_fetches.lock().expect("lock").values().filter(|n| **n > 1).count();
             wait_until(|| retried() == 3);
-            assert_eq!(broker.alarms().unreadable, alarms);
+            assert_eq!(broker.admin().alarms().unreadable, alarms);
             *remote.fetch_fault.lock().expect("lock") = None;
         });
         assert!(matches!(&items[..], [FeedItem::Event(event)] if text(&event.frame) == "event"));
@@ -327,7 +327,7 @@ async fn follower_reloads_the_snapshot_after_a_purge() {
 
     let large = "x".repeat(5000);
     client.put("q", &large).await;
-    wait_until(|| owner.metrics().snapshots.load(Ordering::Relaxed) > 0);
+    wait_until(|| owner.admin().metrics().snapshots.load(Ordering::Relaxed) > 0);
     client.put("q", "after").await;
     let retained = store.snapshot(ShardId(0)).expect("readable").expect("a snapshot").replay_from;
     remote.on_read(

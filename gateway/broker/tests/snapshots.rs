@@ -23,7 +23,7 @@ fn log_bytes(store: &MemoryStore) -> u64 {
 
 /// Sends filler traffic until `count` snapshots have been written.
 async fn force_snapshots(client: &mut Client, broker: &Broker, count: u64) {
-    while broker.metrics().snapshots.load(Ordering::Relaxed) < count {
+    while broker.admin().metrics().snapshots.load(Ordering::Relaxed) < count {
         client.put("filler", &"f".repeat(2000)).await;
         drain(client, "filler", 1).await;
     }
@@ -109,7 +109,7 @@ async fn draining_a_queue_reclaims_its_space() {
         let delivery = client.delivery().await;
         client.settle(&[&delivery], Outcome::Ack).await.expect("ack failed");
     }
-    let before = broker.metrics().snapshots.load(Ordering::Relaxed);
+    let before = broker.admin().metrics().snapshots.load(Ordering::Relaxed);
     force_snapshots(&mut client, &broker, before + 3).await;
     assert!(log_bytes(&store) < 4_000_000, "{} bytes are left", log_bytes(&store));
     broker.stop().await.expect("stop failed");
@@ -131,7 +131,7 @@ async fn long_lived_messages_are_relocated_with_bounded_write_amplification() {
         }
         assert_eq!(drain(&mut client, "q", 50).await, 50);
     }
-    let metrics = broker.metrics();
+    let metrics = broker.admin().metrics();
     while log_bytes(&store) > 6_000_000 {
         let snapshots = metrics.snapshots.load(Ordering::Relaxed);
         force_snapshots(&mut client, &broker, snapshots + 1).await;
@@ -266,7 +266,7 @@ async fn failed_extent_release_is_retried_without_failing_the_snapshot() {
         }
         assert_eq!(drain(&mut client, "q", 200).await, 200);
     }
-    let metrics = broker.metrics();
+    let metrics = broker.admin().metrics();
     while metrics.release_failures.load(Ordering::Relaxed) == 0 {
         let snapshots = metrics.snapshots.load(Ordering::Relaxed);
         force_snapshots(&mut client, &broker, snapshots + 1).await;
@@ -331,6 +331,6 @@ async fn reads_and_snapshots_are_retried_after_the_store_panics() {
 
     let snapshot = force_snapshots(&mut client, &broker, 1);
     tokio::time::timeout(Duration::from_secs(30), snapshot).await.expect("no snapshot followed the panic");
-    assert_eq!(broker.metrics().snapshot_failures.load(Ordering::Relaxed), 1);
+    assert_eq!(broker.admin().metrics().snapshot_failures.load(Ordering::Relaxed), 1);
     broker.stop().await.expect("stop failed");
 }

@@ -10,7 +10,7 @@ use framegate_broker::{
 use crate::support::{Client, anyone, consumer, frame, name, start, wait_until};
 
 async fn stats(broker: &Broker, queue: &str) -> QueueStats {
-    broker.queue_statistics(&anyone(), &name("/"), &name(queue)).await.expect("statistics")
+    broker.admin().queue_statistics(&anyone(), &name("/"), &name(queue)).await.expect("statistics")
 }
 
 fn counts(traffic: Traffic) -> [u64; 5] {
@@ -48,7 +48,7 @@ async fn queue_counts_follow_its_messages() {
     assert_eq!(queue.bytes, 2 * frame("1").as_bytes().len() as u64);
     assert_eq!(counts(queue.traffic), [4, 3, 1, 2, 1]);
     assert!(queue.oldest_age_ms >= Some(10) && queue.idle_ms >= 10, "{queue:?}");
-    let latencies = broker.latencies();
+    let latencies = broker.admin().latencies();
     assert_eq!((observations(&latencies.confirm), observations(&latencies.queue_wait)), (4, 1));
     assert!(observations(&latencies.sync) >= 4);
 }
@@ -97,13 +97,13 @@ async fn topic_and_group_report_lag_and_members() {
     client.settle(&[&first], Outcome::Ack).await.expect("settle failed");
     client.delivery().await;
 
-    let stats = broker.statistics(&anyone(), None).await.expect("statistics");
+    let stats = broker.admin().statistics(&anyone(), None).await.expect("statistics");
     let ([topic], [group]) = (&stats.topics[..], &stats.groups[..]) else { panic!("{stats:?}") };
     assert_eq!((topic.published, topic.next.0 - topic.first.0), (3, 3));
     assert_eq!((group.lag, group.unacked, group.consumers), (2, 1, 1));
     assert_eq!(counts(group.traffic), [3, 2, 0, 1, 0]);
     assert!(group.oldest_age_ms.is_some() && group.oldest_age_ms <= topic.oldest_age_ms);
-    let consumers = broker.consumers(&anyone(), None).await.expect("consumers");
+    let consumers = broker.admin().consumers(&anyone(), None).await.expect("consumers");
     let members: Vec<_> = consumers.into_iter().map(|member| (member.queue, member.group)).collect();
     assert_eq!(members, [(name("t"), Some(name("g")))]);
 }
@@ -119,7 +119,7 @@ async fn consumers_show_who_holds_messages_and_who_is_on_standby() {
     client.delivery().await;
     tokio::time::sleep(Duration::from_millis(20)).await;
 
-    let consumers = broker.consumers(&anyone(), Some(&name("/"))).await.expect("consumers");
+    let consumers = broker.admin().consumers(&anyone(), Some(&name("/"))).await.expect("consumers");
     let [holder, standby] = &consumers[..] else { panic!("{consumers:?}") };
     assert_eq!((holder.connection, holder.consumer), (client.connection.id(), ConsumerId(1)));
     assert_eq!((holder.active, holder.prefetch, holder.unacked), (true, Some(5), 1));
@@ -136,10 +136,10 @@ async fn user_sees_only_permitted_queues_and_no_consumers_of_others() {
     }
     client.consume(1, "shared", None).await;
     let reader = Principal::reader(name("ann"), name("/"), "^shared$");
-    let stats = broker.statistics(&reader, None).await.expect("statistics");
+    let stats = broker.admin().statistics(&reader, None).await.expect("statistics");
     assert_eq!(stats.queues.into_iter().map(|queue| queue.name).collect::<Vec<_>>(), [name("shared")]);
-    assert!(broker.consumers(&reader, None).await.expect("consumers").is_empty());
-    let hidden = broker.queue_statistics(&reader, &name("/"), &name("secret")).await;
+    assert!(broker.admin().consumers(&reader, None).await.expect("consumers").is_empty());
+    let hidden = broker.admin().queue_statistics(&reader, &name("/"), &name("secret")).await;
     assert!(matches!(hidden, Err(BrokerError::Forbidden { .. })), "{hidden:?}");
 }
 
@@ -148,13 +148,16 @@ async fn full_disk_raises_an_alarm_until_there_is_space() {
     let (broker, store) = start();
     let mut client = Client::new(&broker);
     client.declare("q").await;
-    assert!(broker.alarms().active().is_empty());
+    assert!(broker.admin().alarms().active().is_empty());
     store.set_full(true);
     let free_space = async {
-        wait_until("the alarm", || broker.alarms().disk_full).await;
-        assert!(broker.alarms().blocks_publishers() && broker.alarms().active().contains(&"disk_full"));
+        wait_until("the alarm", || broker.admin().alarms().disk_full).await;
+        assert!(
+            broker.admin().alarms().blocks_publishers()
+                && broker.admin().alarms().active().contains(&"disk_full")
+        );
         store.set_full(false);
     };
     tokio::join!(client.put("q", "waits"), free_space);
-    wait_until("the alarm to clear", || !broker.alarms().disk_full).await;
+    wait_until("the alarm to clear", || !broker.admin().alarms().disk_full).await;
 }

@@ -82,7 +82,7 @@ async fn populate(broker: &Broker, vhost: &str) {
 
 /// Counts the queues, topics, groups, declared exchanges, bindings and keys of a vhost.
 async fn count_objects(broker: &Broker, vhost: &str) -> [usize; 6] {
-    let stats = broker.statistics(&anyone(), Some(&name(vhost))).await.expect("statistics");
+    let stats = broker.admin().statistics(&anyone(), Some(&name(vhost))).await.expect("statistics");
     let Reply::Exchanges(exchanges) = call(broker, vhost, Request::Query(Query::Exchanges)).await else {
         panic!("expected exchanges")
     };
@@ -100,11 +100,11 @@ const POPULATED: [usize; 6] = [2, 1, 1, 1, 1, 1];
 #[tokio::test]
 async fn added_vhost_keeps_its_data_until_it_is_added_again_after_a_restart() {
     let (broker, store) = start();
-    let changes = broker.watch_vhosts();
+    let changes = broker.admin().watch_vhosts();
     for _ in 0..2 {
-        broker.add_vhost(&name(SHOP)).await.expect("add failed");
+        broker.admin().add_vhost(&name(SHOP)).await.expect("add failed");
     }
-    assert_eq!(broker.vhosts(), [name("/"), name(SHOP)]);
+    assert_eq!(broker.admin().vhosts(), [name("/"), name(SHOP)]);
     assert!(changes.has_changed().expect("the broker is running"));
     populate(&broker, SHOP).await;
 
@@ -112,10 +112,10 @@ async fn added_vhost_keeps_its_data_until_it_is_added_again_after_a_restart() {
     let error =
         broker.connect(&anyone(), &name(SHOP), "test", Role::Client).err().expect("the vhost is not served");
     assert_eq!(error.to_string(), "vhost 'shop' does not exist");
-    assert!(broker.statistics(&anyone(), None).await.expect("statistics").queues.is_empty());
+    assert!(broker.admin().statistics(&anyone(), None).await.expect("statistics").queues.is_empty());
 
     let broker = restart(broker, &store).await;
-    broker.add_vhost(&name(SHOP)).await.expect("add failed");
+    broker.admin().add_vhost(&name(SHOP)).await.expect("add failed");
     assert_eq!(count_objects(&broker, SHOP).await, POPULATED);
     assert_eq!(next_text(&broker, SHOP, "q").await, "message");
 }
@@ -123,7 +123,7 @@ async fn added_vhost_keeps_its_data_until_it_is_added_again_after_a_restart() {
 #[tokio::test]
 async fn message_that_expires_before_its_vhost_is_added_is_dead_lettered() {
     let (broker, store) = start();
-    broker.add_vhost(&name(SHOP)).await.expect("add failed");
+    broker.admin().add_vhost(&name(SHOP)).await.expect("add failed");
     let properties = QueueProperties {
         dead_letter_exchange: Some(name("")),
         dead_letter_key: Some(name("dead")),
@@ -141,38 +141,39 @@ async fn message_that_expires_before_its_vhost_is_added_is_dead_lettered() {
     outbox.recv().await.expect("a delivery");
 
     let broker = restart(broker, &store).await;
-    wait_until("the expiry", || broker.message_counters().removed().any(|(_, count)| count > 0)).await;
-    broker.add_vhost(&name(SHOP)).await.expect("add failed");
+    wait_until("the expiry", || broker.admin().message_counters().removed().any(|(_, count)| count > 0))
+        .await;
+    broker.admin().add_vhost(&name(SHOP)).await.expect("add failed");
     assert_eq!(next_text(&broker, SHOP, "dead").await, "late");
 }
 
 #[tokio::test]
 async fn removing_a_vhost_deletes_its_data_durably_and_leaves_the_others() {
     let (broker, store) = start();
-    broker.add_vhost(&name(SHOP)).await.expect("add failed");
+    broker.admin().add_vhost(&name(SHOP)).await.expect("add failed");
     populate(&broker, "/").await;
     let stored = |broker: &Broker| {
-        let counters = broker.message_counters();
+        let counters = broker.admin().message_counters();
         counters.added() - counters.removed().map(|(_, count)| count).sum::<u64>()
     };
     populate(&broker, SHOP).await;
     assert_eq!(stored(&broker), 6);
 
-    broker.remove_vhost(&name(SHOP)).await.expect("remove failed");
-    assert_eq!((broker.vhosts(), stored(&broker)), (vec![name("/")], 3));
+    broker.admin().remove_vhost(&name(SHOP)).await.expect("remove failed");
+    assert_eq!((broker.admin().vhosts(), stored(&broker)), (vec![name("/")], 3));
     let late_write = broker.kv_store(&name(SHOP), "plugin").put("key", b"late").await;
     assert!(matches!(late_write, Err(BrokerError::NotFound { kind: Kind::Vhost, .. })), "{late_write:?}");
 
-    broker.add_vhost(&name(SHOP)).await.expect("add failed");
+    broker.admin().add_vhost(&name(SHOP)).await.expect("add failed");
     assert_eq!(count_objects(&broker, SHOP).await, [0; 6]);
     populate(&broker, SHOP).await;
     assert_eq!(stored(&broker), 6);
 
     // A vhost that is only stored can be removed too.
     let broker = restart(broker, &store).await;
-    broker.remove_vhost(&name(SHOP)).await.expect("remove failed");
+    broker.admin().remove_vhost(&name(SHOP)).await.expect("remove failed");
     let broker = restart(broker, &store).await;
-    broker.add_vhost(&name(SHOP)).await.expect("add failed");
+    broker.admin().add_vhost(&name(SHOP)).await.expect("add failed");
     assert_eq!(count_objects(&broker, SHOP).await, [0; 6]);
     assert_eq!((count_objects(&broker, "/").await, stored(&broker)), (POPULATED, 3));
 }
@@ -184,18 +185,18 @@ async fn removing_a_vhost_ends_its_connections_and_subscriptions() {
     let shop = name(SHOP);
     let subscribe =
         || broker.subscribe(&user, &shop, Subscribe { patterns: vec![name("t")], from: feed::From::Latest });
-    broker.add_vhost(&shop).await.expect("add failed");
+    broker.admin().add_vhost(&shop).await.expect("add failed");
     let (_connection, mut outbox) =
         broker.connect(&user, &shop, "test", Role::Client).expect("connect failed");
     let mut old = subscribe().await.expect("subscribe failed");
 
-    broker.remove_vhost(&shop).await.expect("remove failed");
+    broker.admin().remove_vhost(&shop).await.expect("remove failed");
     assert!(outbox.recv().await.is_none());
     let mut items = Vec::new();
     assert!(!old.next(&mut items, 10).await);
 
     // The same patterns work again, whenever the old subscription is dropped.
-    broker.add_vhost(&shop).await.expect("add failed");
+    broker.admin().add_vhost(&shop).await.expect("add failed");
     let mut new = subscribe().await.expect("subscribe failed");
     drop(old);
     call(&broker, SHOP, Request::Publish(Publish::to_topic(name("t"), frame("event")))).await;
@@ -210,7 +211,7 @@ async fn routes_of_an_added_vhost_resume_after_a_restart_and_end_with_it() {
     let shop = name(SHOP);
     let serve = async |broker: &Broker| {
         let routes = Routes::start(broker, &[name("/")], &[]).await.expect("start failed");
-        broker.add_vhost(&shop).await.expect("add failed");
+        broker.admin().add_vhost(&shop).await.expect("add failed");
         routes.add_vhost(&shop).await.expect("add failed");
         routes
     };
@@ -226,9 +227,9 @@ async fn routes_of_an_added_vhost_resume_after_a_restart_and_end_with_it() {
     assert_eq!(next_text(&broker, SHOP, "q").await, "routed");
 
     routes.remove_vhost(&shop).await;
-    broker.remove_vhost(&shop).await.expect("remove failed");
+    broker.admin().remove_vhost(&shop).await.expect("remove failed");
     assert!(routes.add_vhost(&shop).await.is_err());
-    broker.add_vhost(&shop).await.expect("add failed");
+    broker.admin().add_vhost(&shop).await.expect("add failed");
     routes.add_vhost(&shop).await.expect("add failed");
     assert!(routes.list(&user, &shop).await.expect("list failed").is_empty());
 }

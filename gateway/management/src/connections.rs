@@ -81,7 +81,7 @@ fn unknown_connection(id: u64, vhost: &str) -> Error {
 
 /// Returns the broker's connections in all vhosts of the shard, by id.
 async fn broker_connections(shard: &Management) -> Result<HashMap<u64, ConnectionInfo>, Error> {
-    let Some(vhost) = shard.broker().vhosts().pop() else { return Ok(HashMap::new()) };
+    let Some(vhost) = shard.broker().admin().vhosts().pop() else { return Ok(HashMap::new()) };
     let principal = Principal::unrestricted(Name::from_static("management"));
     match shard.broker().call(&principal, &vhost, Request::Query(Query::Connections)).await? {
         Reply::Connections(connections) => {
@@ -182,7 +182,8 @@ impl VhostAdmin {
 
     pub(crate) async fn consumers(&self) -> Result<Vec<Consumer>, Error> {
         let shard = self.caller().management();
-        let mut consumers = shard.broker().consumers(self.caller().principal(), Some(self.name())).await?;
+        let mut consumers =
+            shard.broker().admin().consumers(self.caller().principal(), Some(self.name())).await?;
         consumers.retain(|consumer| consumer.is_push || consumer.unacked > 0);
         consumers.sort_by(|a, b| {
             (&a.queue, a.connection, a.consumer.0).cmp(&(&b.queue, b.connection, b.consumer.0))

@@ -148,7 +148,7 @@ impl ShardCall for Summarize {
             other => return Err(Error::unexpected(&other)),
         };
         let table = shard.state().get::<RateTable>();
-        let statistics = shard.broker().summary(caller.principal(), selected.as_ref()).await?;
+        let statistics = shard.broker().admin().summary(caller.principal(), selected.as_ref()).await?;
         let mut summed = Vec::new();
         for (object, mut counts) in counts(statistics) {
             match &object {
@@ -268,7 +268,7 @@ impl Caller {
     }
 
     fn local_vhosts(&self) -> Vec<Name> {
-        let mut vhosts = self.management().broker().vhosts();
+        let mut vhosts = self.management().broker().admin().vhosts();
         vhosts.retain(|vhost| self.principal().may_enter(vhost));
         vhosts
     }

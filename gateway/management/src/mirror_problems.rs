@@ -14,7 +14,7 @@ impl ShardCall for Report {
     type Output = ();
 
     async fn run(self, shard: Management) -> Result<(), Error> {
-        shard.broker().add_problems(&self.0);
+        shard.broker().admin().add_problems(&self.0);
         Ok(())
     }
 }
@@ -27,7 +27,7 @@ impl Shards {
     /// # Errors
     /// 503 if the shard has no reachable owner. The problems are then dropped, as the owner's are in a takeover.
     pub async fn report_problems(&self, shard: u16, mirror: &Broker) -> Result<(), Error> {
-        let problems = mirror.take_problems();
+        let problems = mirror.admin().take_problems();
         if problems.is_empty() { Ok(()) } else { self.call(shard, Report(problems)).await }
     }
 }

@@ -44,7 +44,7 @@ impl Routing {
         for counter in exchanges.values_mut().flat_map(HashMap::values_mut).flatten().chain(&mut unroutable) {
             counter.rate = 0.0;
         }
-        for (counter, count) in unroutable.iter_mut().zip(broker.unroutable_publishes()) {
+        for (counter, count) in unroutable.iter_mut().zip(broker.admin().unroutable_publishes()) {
             counter.increase(count.saturating_sub(counter.count), elapsed);
         }
         for transfer in transfers {
@@ -59,7 +59,7 @@ impl Routing {
             of_vhost.entry(exchange.to_string()).or_default()[index].increase(transfer.messages, elapsed);
         }
         let mut next = Self { exchanges, unroutable: Some(unroutable) };
-        next.retain(&|vhost, name| broker.has_exchange(vhost, name));
+        next.retain(&|vhost, name| broker.admin().has_exchange(vhost, name));
         next
     }
 

@@ -87,12 +87,12 @@ impl Sampler {
             false => self.read_objects(elapsed).await?,
         };
         self.connections.collect_mirror_traffic().await;
-        let transfers = self.broker.take_transfers();
+        let transfers = self.broker.admin().take_transfers();
         let routing = previous.routing.after(&self.broker, &transfers, elapsed);
         let paths = self.read_paths(transfers, elapsed).await?;
         self.add_unlisted_topics(&mut rates, &paths);
         let sample = Sample { interval: self.interval, rates, backlogs, earlier, routing, paths };
-        self.history.record(&sample, &self.broker.vhosts(), elapsed, time_ms);
+        self.history.record(&sample, &self.broker.admin().vhosts(), elapsed, time_ms);
         self.rates.replace(sample);
         Ok(())
     }
@@ -101,7 +101,7 @@ impl Sampler {
         &mut self,
         elapsed: Duration,
     ) -> Result<(HashMap<Object, Rates>, Arc<HashMap<Object, MessageCounts>>), BrokerError> {
-        let statistics = self.broker.summary(&self.principal, None).await?;
+        let statistics = self.broker.admin().summary(&self.principal, None).await?;
         let objects = statistics.queues.len() + statistics.topics.len() + statistics.groups.len();
         self.interval = INTERVAL * u32::try_from(objects.div_ceil(OBJECTS_PER_INTERVAL)).unwrap_or(1).max(1);
         let large = statistics.topic_summaries.iter().filter(|summary| summary.is_large);
@@ -114,8 +114,8 @@ impl Sampler {
         let mut backlogs = backlogs(&statistics);
         for vhost in &self.large_vhosts {
             // The vhost may have been deleted meanwhile.
-            let followed =
-                self.broker.named_topics(&self.principal, vhost, &self.history.followed_topics(vhost)).await;
+            let names = self.history.followed_topics(vhost);
+            let followed = self.broker.admin().named_topics(&self.principal, vhost, &names).await;
             backlogs.extend(followed.unwrap_or_default().iter().map(topic_backlog));
         }
         if let Ok(counts) = timeout(ROUTES_TIMEOUT, self.read_routes()).await {
@@ -152,7 +152,7 @@ impl Sampler {
 
     async fn read_routes(&self) -> Vec<(Object, Counts)> {
         let mut counts = Vec::new();
-        for vhost in self.broker.vhosts() {
+        for vhost in self.broker.admin().vhosts() {
             // The vhost may have been deleted meanwhile.
             for route in self.routes.list(&self.principal, &vhost).await.unwrap_or_default() {
                 let traffic = Counts {
@@ -174,7 +174,7 @@ impl Sampler {
             transfer.messages > 0 && matches!(transfer.path, TransferPath::ToConsumer { .. })
         };
         let members = match self.has_groups && transfers.iter().any(is_delivery) {
-            true => self.broker.consumers(&self.principal, None).await?,
+            true => self.broker.admin().consumers(&self.principal, None).await?,
             false => Vec::new(),
         };
         let group_of = |member: ConsumerInfo| Some(((member.connection, member.consumer), member.group?));
@@ -207,7 +207,7 @@ impl Sampler {
 
 /// Returns a number that changes whenever a message moves, so that an idle shard is not woken.
 fn read_activity(broker: &Broker) -> u64 {
-    let metrics = broker.metrics();
+    let metrics = broker.admin().metrics();
     let counters = [&metrics.published, &metrics.delivered, &metrics.acked, &metrics.records];
     counters.into_iter().map(|counter| counter.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
 }

@@ -79,7 +79,7 @@ impl ShardCall for CountTopics {
 
     async fn run(self, shard: Management) -> Result<Self::Output, Error> {
         let vhost = self.vhost.as_deref().map(Name::new).transpose()?;
-        let statistics = shard.broker().summary(&self.principal, vhost.as_ref()).await?;
+        let statistics = shard.broker().admin().summary(&self.principal, vhost.as_ref()).await?;
         let mut listed = statistics.topics.iter().peekable();
         let mut counts = Vec::new();
         let sample = shard.state().get::<RateTable>().latest();
@@ -129,7 +129,8 @@ impl ShardCall for SelectTopics {
         let admin = shard.caller(principal.clone()).vhost(vhost)?;
         let texts = match self.selection {
             Selection::Range(range) => {
-                let topics = admin.describe_topics(&broker.topic_range(principal, vhost, range).await?);
+                let topics =
+                    admin.describe_topics(&broker.admin().topic_range(principal, vhost, range).await?);
                 return admin.once_durable(Ok(TopicList { topics, ..TopicList::default() })).await;
             }
             Selection::Containing(texts) => texts,
@@ -138,7 +139,7 @@ impl ShardCall for SelectTopics {
             let name = name.to_lowercase();
             texts.iter().all(|text| name.contains(text.as_str()))
         };
-        let mut names = broker.find_topics(principal, vhost, &matches, TOPICS_LISTED_MAX + 1).await?;
+        let mut names = broker.admin().find_topics(principal, vhost, &matches, TOPICS_LISTED_MAX + 1).await?;
         let is_partial = names.len() > TOPICS_LISTED_MAX;
         if is_partial {
             names.pop();

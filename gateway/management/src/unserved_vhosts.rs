@@ -33,7 +33,7 @@ impl ShardCall for ListUnserved {
         if serves_all.0.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
-        let names = shard.broker().unserved_vhosts().await?;
+        let names = shard.broker().admin().unserved_vhosts().await?;
         serves_all.0.store(names.is_empty(), Ordering::Relaxed);
         let describe = |name: &Name| {
             let vhost =
@@ -56,7 +56,7 @@ impl ShardCall for DeleteUnserved {
         if shard.broker().has_vhost(&name) {
             return Err(Error::conflict(format!("vhost {:?} was created again during its deletion", self.0)));
         }
-        Ok(shard.broker().remove_vhost(&name).await?)
+        Ok(shard.broker().admin().remove_vhost(&name).await?)
     }
 }
 

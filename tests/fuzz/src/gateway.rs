@@ -201,7 +201,7 @@ impl Gateway {
     async fn finish_pass(&self) {
         let broker = &self.http.broker;
         let query = || broker.call(&self.principal, &self.http.vhost, Request::Query(Query::Topics));
-        let passes = || broker.metrics().passes.load(Ordering::Acquire);
+        let passes = || broker.admin().metrics().passes.load(Ordering::Acquire);
         query().await.expect("broker responds");
         let before = passes();
         // This causes another pass, in case the first one had already ended.

@@ -90,7 +90,7 @@ async fn compaction_leaves_a_body_that_no_longer_fits_a_block() {
 
     let (gateway, client) =
         restart_with_small_blocks(gateway, &store, "limits.snapshot_every_ms = 100").await;
-    let relocated = &client.broker.metrics().relocated_bodies;
+    let relocated = &client.broker.admin().metrics().relocated_bodies;
     wait_until("the relocation", || (relocated.load(Ordering::Relaxed) > 0).then_some(()));
     client.publish(to_queue("small", 100)).await.expect("a confirm");
     assert_eq!(fetch(&client, "large").await.frame.data().len(), BODY_BYTES);
@@ -152,7 +152,7 @@ async fn a_schedule_pushes_no_job_that_exceeds_a_block() {
         client.call(Request::Job(Box::new(schedule))).await.expect("a schedule");
     }
     let (gateway, client) = restart_with_small_blocks(gateway, &store, "").await;
-    let counters = client.broker.message_counters();
+    let counters = client.broker.admin().message_counters();
     let before = counters.added();
     let mut failure = client.broker.failure();
     wait_until("further runs", || {

@@ -43,7 +43,7 @@ async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResul
     if schema.applies_to_topics() {
         warnings.check_pattern(schema.pattern());
     }
-    if vhost.client().broker.schemas(vhost.name()).may_mean_exchange(schema.pattern()) {
+    if vhost.client().broker.admin().schemas(vhost.name()).may_mean_exchange(schema.pattern()) {
         warnings.push(format_args!(
             "pattern {:?} matches no queue or topic yet; schemas do not match exchanges or routing keys, \
              so to check the messages of an exchange, name the queues that are bound to it",

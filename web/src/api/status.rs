@@ -54,6 +54,7 @@ async fn overview(admin: Admin) -> ApiResult {
     // The overview of one vhost must not wait for the shards of other nodes.
     let alarms = if scope.is_some() { node.alarms } else { caller.alarms().await? };
     let counters: Map<String, Value> = broker
+        .admin()
         .metrics()
         .snapshot()
         .into_iter()

@@ -78,6 +78,6 @@ pub(crate) async fn execute(
 
 /// Holds back what was read from the table of tasks, which runs ahead of the disk.
 async fn once_durable(gateway: &Gateway, read: Result<Output, Fault>) -> Result<Output, Fault> {
-    gateway.http.broker.wait_until_durable().await?;
+    gateway.http.broker.admin().wait_until_durable().await?;
     read
 }

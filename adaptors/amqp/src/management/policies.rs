@@ -28,7 +28,7 @@ pub(super) struct VhostPolicies {
 impl VhostPolicies {
     /// Reads a vhost of this shard.
     pub(super) fn read(shard: &Management, vhost: &Name) -> Result<Self, Error> {
-        let store = shard.broker().policies(vhost);
+        let store = shard.broker().admin().policies(vhost);
         let rows = |kind| store.list(kind).iter().map(|policy| row(vhost, policy)).collect();
         let max_connections = identity(shard)?.directory().vhost(vhost).and_then(|v| v.max_connections);
         Ok(Self {
@@ -47,7 +47,7 @@ impl VhostPolicies {
         let management = call.caller.management();
         if let Some(vhost) = call.scope()? {
             let policies = Self::read(management, &vhost)?;
-            management.broker().wait_until_durable().await?;
+            management.broker().admin().wait_until_durable().await?;
             return Ok(vec![policies]);
         }
         let vhosts = management.shards().call_all(ListPolicies {}).await?.into_iter().flatten();
@@ -88,8 +88,9 @@ impl ShardCall for ListPolicies {
     type Output = Vec<VhostPolicies>;
 
     async fn run(self, shard: Management) -> Result<Self::Output, Error> {
-        let vhosts = shard.broker().vhosts().iter().map(|vhost| VhostPolicies::read(&shard, vhost)).collect();
-        shard.broker().wait_until_durable().await?;
+        let vhosts =
+            shard.broker().admin().vhosts().iter().map(|vhost| VhostPolicies::read(&shard, vhost)).collect();
+        shard.broker().admin().wait_until_durable().await?;
         vhosts
     }
 }
@@ -129,8 +130,8 @@ fn target(call: &Call) -> ApiResult<(PolicyKind, &str)> {
 pub(super) async fn get(call: Call) -> ApiResult {
     let vhost = call.vhost()?;
     let (kind, name) = target(&call)?;
-    let policy = call.context.broker.policies(&vhost).get(kind, name);
-    call.context.broker.wait_until_durable().await?;
+    let policy = call.context.broker.admin().policies(&vhost).get(kind, name);
+    call.context.broker.admin().wait_until_durable().await?;
     call.object(row(&vhost, &policy.ok_or_else(ApiError::not_found)?))
 }
 

@@ -237,10 +237,10 @@ fn stream_row(call: &Call, topic: &Topic) -> Value {
     let broker = &call.context.broker;
     let [vhost, name] = [&topic.vhost, &topic.name].map(|name| Name::new(name).unwrap_or_default());
     let declared =
-        broker.has_vhost(&vhost).then(|| broker.policies(&vhost).declared_retention(&name)).flatten();
+        broker.has_vhost(&vhost).then(|| broker.admin().policies(&vhost).declared_retention(&name)).flatten();
     let spec =
         declared.unwrap_or_else(|| TopicSpec::stream(name, Some(topic.age_ms_max), Some(topic.bytes_max)));
-    let arguments = broker.stream_arguments(&vhost, &spec);
+    let arguments = broker.admin().stream_arguments(&vhost, &spec);
     let mut row = json!({
         "name": topic.name,
         "vhost": topic.vhost,

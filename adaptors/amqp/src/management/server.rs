@@ -110,7 +110,7 @@ impl ShardCall for ReadChurn {
     type Output = Vec<u64>;
 
     async fn run(self, shard: Management) -> Result<Vec<u64>, Error> {
-        let churn = shard.broker().churn();
+        let churn = shard.broker().admin().churn();
         Ok(vec![
             churn.connections_opened,
             churn.connections_closed,
@@ -357,7 +357,7 @@ pub(super) async fn check_aliveness(call: Call) -> ApiResult {
     if let Some(reason) = probe_shard(&call).await? {
         return health(Some(reason));
     }
-    let alarms = call.context.broker.alarms();
+    let alarms = call.context.broker.admin().alarms();
     health(
         alarms.blocks_publishers().then(|| format!("publishers are blocked: {}", alarms.active().join(", "))),
     )

@@ -241,7 +241,7 @@ impl Connections {
                 Outcome::Done
             }
             Question::Traffic => {
-                reports.extend(host.broker().take_transfers().into_iter().filter_map(delivered));
+                reports.extend(host.broker().admin().take_transfers().into_iter().filter_map(delivered));
                 Outcome::Done
             }
             Question::Renew { stream, credentials } => self.renew(host, &stream, credentials.restore()).await,

@@ -160,8 +160,8 @@ impl Connections {
         Box::pin(self.ask_all(Question::Revalidate))
     }
 
-    /// Adds the deliveries of mirrors to the [broker's](Broker::take_transfers). Waits for at most a second;
-    /// a later answer is added when it arrives.
+    /// Adds the deliveries of mirrors to the [broker's](framegate_broker::Admin::take_transfers). Waits for at
+    /// most a second; a later answer is added when it arrives.
     #[doc(hidden)]
     pub fn collect_mirror_traffic(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.ask_all(Question::Traffic))
@@ -216,7 +216,8 @@ impl Link<'_> {
             Report::Delivered { vhost, protocol, patterns, events } => {
                 let vhost = Name::new(&vhost)?;
                 let patterns = names(&patterns)?;
-                self.broker.count_remote_deliveries(vhost, protocol_name(&protocol), patterns, events);
+                let protocol = protocol_name(&protocol);
+                self.broker.admin().count_remote_deliveries(vhost, protocol, patterns, events);
             }
             Report::Answered(number, outcome) => {
                 let asker = self.node.state.locked().questions.remove(&number);
@@ -244,7 +245,7 @@ impl Link<'_> {
         if let Err(BrokerError::Limit { what, max }) =
             self.log_in(client, &principal, &Name::new(&client.vhost)?)
         {
-            self.broker.limit_refusals().record(what, max);
+            self.broker.admin().limit_refusals().record(what, max);
             refusal = Some(Refusal { is_of_vhost: what == VHOST_CONNECTIONS, max });
         }
         if let Some(ticket) = client.ticket {

@@ -32,6 +32,7 @@ impl ServerState {
     #[must_use]
     pub fn is_declared_stream(&self, vhost: &Name, name: &Name) -> bool {
         let queues = self.get::<VhostQueues>();
-        queues.0.get().is_some_and(|(broker, _)| broker.policies(vhost).declared_retention(name).is_some())
+        let Some((broker, _)) = queues.0.get() else { return false };
+        broker.admin().policies(vhost).declared_retention(name).is_some()
     }
 }

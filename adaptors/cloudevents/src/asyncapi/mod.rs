@@ -47,6 +47,7 @@ pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> 
     };
     let topics = client
         .broker
+        .admin()
         .find_topics(&client.principal, &client.vhost, &is_usable, ASYNCAPI_TOPICS_MAX + 1)
         .await?;
     let endpoints = http.state().get::<Endpoints>();
@@ -57,7 +58,7 @@ pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> 
         "info": {"title": "framegate", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
         "servers": servers,
     });
-    Channels::collect(client, &client.broker.schemas(&client.vhost).list(), &topics, &groups)
+    Channels::collect(client, &client.broker.admin().schemas(&client.vhost).list(), &topics, &groups)
         .write(&mut document);
     let text = document.to_string();
     let mut reservation = http.budget.reservation();

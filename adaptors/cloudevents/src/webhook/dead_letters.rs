@@ -32,7 +32,8 @@ pub(super) struct Counts {
 /// Returns the counts of all stores, by the name of their group. Problem reports show them, so this does not wait for
 /// the disk.
 pub(super) async fn count_all(client: &Client) -> Result<HashMap<Name, Counts>, BrokerError> {
-    let Reply::Groups(groups) = client.broker.monitor(&client.vhost, Query::Groups(None)).await? else {
+    let Reply::Groups(groups) = client.broker.admin().monitor(&client.vhost, Query::Groups(None)).await?
+    else {
         return Err(BrokerError::Stopping);
     };
     let mut stores = HashMap::<Name, Counts>::new();

@@ -288,7 +288,7 @@ async fn set_aside(host: &Host, route: &Route, key: &str, frame: &Frame, detail:
     let bridge = &route.bridge;
     let mut is_blocked = false;
     loop {
-        let alarms = host.broker.alarms();
+        let alarms = host.broker.admin().alarms();
         // That queue ignores these alarms, but the remote broker must not fill the disk through it.
         let reason = if alarms.disk_low || alarms.memory {
             "an alarm keeps a refused message from being stored".to_owned()

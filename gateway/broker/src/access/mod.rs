@@ -130,7 +130,7 @@ impl Principal {
         self.is_internal
     }
 
-    /// Sets the protocol under which the login's messages are [counted](crate::Broker::take_transfers).
+    /// Sets the protocol under which the login's messages are [counted](crate::Admin::take_transfers).
     #[must_use]
     pub fn with_protocol(self, protocol: &'static str) -> Self {
         Self { protocol: Some(protocol), ..self }

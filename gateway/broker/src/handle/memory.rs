@@ -1,8 +1,7 @@
-//! The broker's part in the memory budget: its limits, its usage, and checks that precede buffering.
+//! The broker's part in the memory budget: its limits, and checks that precede buffering.
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use framegate_frame::Frame;
@@ -34,19 +33,6 @@ impl Broker {
         let error = BrokerError::Limit { what: "webhooks per user", max };
         self.shared().refusals.observe(&error);
         Err(error)
-    }
-
-    /// Returns the estimated memory of exchanges, bindings and queue arguments, and the limit for new ones.
-    #[must_use]
-    pub fn definition_bytes(&self) -> (u64, u64) {
-        let shared = self.shared();
-        (shared.definition_bytes.load(Ordering::Relaxed), shared.limits.definition_bytes_max())
-    }
-
-    /// Returns the memory of the deliveries that consumers have not read yet.
-    #[must_use]
-    pub fn unread_bytes(&self) -> usize {
-        self.shared().unread.used()
     }
 
     /// Returns whether a schema of `topic` would refuse the message. Only its submission counts and logs that.

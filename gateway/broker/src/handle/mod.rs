@@ -1,6 +1,7 @@
 //! The public handles of a broker. They authorize, route and admit requests on the caller's task, and then
 //! submit them to the shard.
 
+mod admin;
 mod arguments;
 mod blob;
 mod connection;
@@ -40,7 +41,6 @@ use crate::clock::CalendarClock;
 use crate::destination::{self, AuthorizedSubscribe};
 use crate::feed::{self, Subscribe, Subscription};
 use crate::limits::Limits;
-use crate::metrics::Metrics;
 use crate::runtime::Executor;
 use crate::shard::command::{Command, ReplyTo};
 use crate::shard::log::recovery::StartError;
@@ -56,9 +56,9 @@ use crate::types::headers::redaction::Redactor;
 use crate::types::ids::ConnectionId;
 use crate::types::message::Keys;
 use crate::types::name::Name;
-use crate::types::removal::MessageCounters;
 use crate::types::request::{Reply, Request};
 
+pub use admin::Admin;
 pub use connection::{Connection, Outbox, Role};
 pub use follower::Follower;
 pub use kv::KvStore;
@@ -140,7 +140,7 @@ impl Broker {
     ) -> Result<(Connection, Outbox), BrokerError> {
         self.check_vhost(principal, vhost)?;
         Connection::open(Arc::clone(&self.executor), Arc::clone(&self.guard), principal, vhost, label, role)
-            .inspect_err(|error| self.limit_refusals().observe(error))
+            .inspect_err(|error| self.shared().refusals.observe(error))
     }
 
     /// Counts the end of a socket that has had a connection with [`Role::Socket`].
@@ -383,20 +383,6 @@ impl Broker {
         &self.shared().headers
     }
 
-    /// Returns the broker's counters and gauges.
-    #[must_use]
-    pub fn metrics(&self) -> &Metrics {
-        let shared = self.shared();
-        shared.metrics.admission_bytes.store(shared.admission.reserved_bytes(), Ordering::Relaxed);
-        &shared.metrics
-    }
-
-    /// Returns the counts of messages added and removed since startup.
-    #[must_use]
-    pub fn message_counters(&self) -> &MessageCounters {
-        &self.shared().messages
-    }
-
     /// Waits until publishers are not blocked, so that a request refused with `Blocked` can be retried.
     pub async fn publishers_unblocked(&self) {
         self.shared().gate.wait_until_open().await;
@@ -504,7 +490,7 @@ impl Broker {
         let (reply, response) = oneshot::channel();
         self.executor.send(command(reply));
         let result = response.await.map_err(|_| self.shared().closed_error())?;
-        result.inspect_err(|error| self.limit_refusals().observe(error))
+        result.inspect_err(|error| self.shared().refusals.observe(error))
     }
 
     fn check_vhost(&self, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {

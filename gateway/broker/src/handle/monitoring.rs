@@ -6,48 +6,77 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::oneshot;
 
-use super::Broker;
+use super::Admin;
 use super::pending_call::PendingCall;
 use crate::access::Principal;
 use crate::histogram::Latencies;
+use crate::metrics::Metrics;
 use crate::shard::command::{Command, MonitorRequest, Records};
 use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::refusals::LimitRefusals;
+use crate::types::removal::MessageCounters;
 use crate::types::request::{Query, Reply};
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};
 
-impl Broker {
+impl<'a> Admin<'a> {
+    /// Returns the broker's counters and gauges.
+    #[must_use]
+    pub fn metrics(self) -> &'a Metrics {
+        let shared = self.broker.shared();
+        shared.metrics.admission_bytes.store(shared.admission.reserved_bytes(), Ordering::Relaxed);
+        &shared.metrics
+    }
+
+    /// Returns the counts of messages added and removed since startup.
+    #[must_use]
+    pub fn message_counters(self) -> &'a MessageCounters {
+        &self.broker.shared().messages
+    }
+
+    /// Returns the estimated memory of exchanges, bindings and queue arguments, and the limit for new ones.
+    #[must_use]
+    pub fn definition_bytes(self) -> (u64, u64) {
+        let shared = self.broker.shared();
+        (shared.definition_bytes.load(Ordering::Relaxed), shared.limits.definition_bytes_max())
+    }
+
+    /// Returns the memory of the deliveries that consumers have not read yet.
+    #[must_use]
+    pub fn unread_bytes(self) -> usize {
+        self.broker.shared().unread.used()
+    }
+
     /// Returns the free space below which publishers are blocked, under the quota that is in force.
     #[must_use]
-    pub fn disk_free_min_bytes(&self) -> u64 {
-        let space = &self.shared().space;
-        space.reserve_bytes(self.limits(), space.quota())
+    pub fn disk_free_min_bytes(self) -> u64 {
+        let space = &self.broker.shared().space;
+        space.reserve_bytes(self.broker.limits(), space.quota())
     }
 
     /// Returns the counts of the clients that a limit has refused since startup.
     #[must_use]
-    pub fn limit_refusals(&self) -> &LimitRefusals {
-        &self.shared().refusals
+    pub fn limit_refusals(self) -> &'a LimitRefusals {
+        &self.broker.shared().refusals
     }
 
     /// Returns how many unroutable publishes have been dropped since startup, and how many have been returned.
     #[must_use]
-    pub fn unroutable_publishes(&self) -> [u64; 2] {
-        self.shared().meter.unroutable.each_ref().map(|count| count.load(Ordering::Relaxed))
+    pub fn unroutable_publishes(self) -> [u64; 2] {
+        self.broker.shared().meter.unroutable.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Returns whether an exchange exists.
     #[must_use]
-    pub fn has_exchange(&self, vhost: &str, name: &str) -> bool {
-        self.shared().topology.load().exchange(vhost, name).is_some()
+    pub fn has_exchange(self, vhost: &str, name: &str) -> bool {
+        self.broker.shared().topology.load().exchange(vhost, name).is_some()
     }
 
     /// Returns how many connections, channels and queues have been opened and closed since startup.
     #[must_use]
-    pub fn churn(&self) -> Churn {
-        self.shared().churn.read()
+    pub fn churn(self) -> Churn {
+        self.broker.shared().churn.read()
     }
 
     /// Returns the statistics of the queues, topics and groups that the principal may see, in one vhost or in
@@ -57,7 +86,7 @@ impl Broker {
     /// # Errors
     /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal has no access to it.
     pub async fn statistics(
-        &self,
+        self,
         principal: &Principal,
         vhost: Option<&Name>,
     ) -> Result<Statistics, BrokerError> {
@@ -70,23 +99,23 @@ impl Broker {
     /// # Errors
     /// As for [`statistics`](Self::statistics).
     pub async fn summary(
-        &self,
+        self,
         principal: &Principal,
         vhost: Option<&Name>,
     ) -> Result<Statistics, BrokerError> {
         self.read_statistics(principal, vhost, false).await
     }
 
-    fn read_statistics<'a>(
-        &'a self,
+    fn read_statistics(
+        self,
         principal: &'a Principal,
         vhost: Option<&'a Name>,
         lists_all: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Statistics, BrokerError>> + Send + 'a>> {
         Box::pin(async move {
             let vhosts = self.select_vhosts(principal, vhost)?;
-            let (mut stats, mut remaining) =
-                self.ask(|reply| Command::Monitor(MonitorRequest::Statistics { vhosts, reply })).await?;
+            let request = |reply| Command::Monitor(MonitorRequest::Statistics { vhosts, reply });
+            let (mut stats, mut remaining) = self.broker.ask(request).await?;
             for summary in stats.topic_summaries.iter().filter(|summary| summary.is_large && lists_all) {
                 stats.topics.retain(|topic| topic.vhost != summary.vhost);
                 remaining.push(summary.vhost.clone());
@@ -115,20 +144,20 @@ impl Broker {
     ///
     /// # Errors
     /// `Stopping` or `StorageFailed` if the broker has stopped.
-    pub async fn has_messages(&self, vhost: &Name) -> Result<bool, BrokerError> {
+    pub async fn has_messages(self, vhost: &Name) -> Result<bool, BrokerError> {
         let vhost = vhost.clone();
-        self.ask(|reply| Command::Monitor(MonitorRequest::HasMessages { vhost, reply })).await
+        self.broker.ask(|reply| Command::Monitor(MonitorRequest::HasMessages { vhost, reply })).await
     }
 
-    /// Answers a query for a health check or a problem report. Unlike [`call`](Self::call), it does not wait for the
+    /// Answers a query for a health check or a problem report. Unlike [`call`](crate::Broker::call), it does not wait for the
     /// disk, so a crash can undo what it reports. Permissions are not checked.
     ///
     /// # Errors
     /// `NotFound` if the vhost or the object does not exist.
-    pub async fn monitor(&self, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {
-        self.shared().served_vhosts.check(vhost)?;
+    pub async fn monitor(self, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {
+        self.broker.shared().served_vhosts.check(vhost)?;
         let vhost = vhost.clone();
-        self.ask(|reply| Command::Monitor(MonitorRequest::Query { vhost, query, reply })).await
+        self.broker.ask(|reply| Command::Monitor(MonitorRequest::Query { vhost, query, reply })).await
     }
 
     /// Waits until a crash can no longer undo the statistics, policies or schemas that the caller has read. Returns at
@@ -136,10 +165,10 @@ impl Broker {
     ///
     /// # Errors
     /// `Stopping` or `StorageFailed` if the broker has stopped.
-    pub async fn wait_until_durable(&self) -> Result<(), BrokerError> {
+    pub async fn wait_until_durable(self) -> Result<(), BrokerError> {
         let (reply, response) = oneshot::channel();
-        self.executor.send(Command::AwaitDurable(Records::All, reply));
-        PendingCall::new(&self.executor, response).wait().await.map(drop)
+        self.broker.executor.send(Command::AwaitDurable(Records::All, reply));
+        PendingCall::new(&self.broker.executor, response).wait().await.map(drop)
     }
 
     /// Returns the statistics of one queue.
@@ -147,18 +176,18 @@ impl Broker {
     /// # Errors
     /// `NotFound` if the vhost or queue does not exist, and `Forbidden` if the principal may not see it.
     pub async fn queue_statistics(
-        &self,
+        self,
         principal: &Principal,
         vhost: &Name,
         queue: &Name,
     ) -> Result<QueueStats, BrokerError> {
-        self.check_vhost(principal, vhost)?;
+        self.broker.check_vhost(principal, vhost)?;
         if !principal.may_see(Kind::Queue, queue, vhost) {
             return Err(principal.forbidden(Access::Read, Kind::Queue, queue, vhost));
         }
         let vhost = vhost.clone();
         let name = queue.clone();
-        self.ask(|reply| Command::Monitor(MonitorRequest::Queue { vhost, name, reply })).await
+        self.broker.ask(|reply| Command::Monitor(MonitorRequest::Queue { vhost, name, reply })).await
     }
 
     /// Lists the consumers of the queues and groups that the principal may see, by connection and id. A
@@ -167,13 +196,13 @@ impl Broker {
     /// # Errors
     /// As for [`statistics`](Self::statistics).
     pub async fn consumers(
-        &self,
+        self,
         principal: &Principal,
         vhost: Option<&Name>,
     ) -> Result<Vec<ConsumerInfo>, BrokerError> {
         let vhosts = self.select_vhosts(principal, vhost)?;
         let mut consumers =
-            self.ask(|reply| Command::Monitor(MonitorRequest::Consumers { vhosts, reply })).await?;
+            self.broker.ask(|reply| Command::Monitor(MonitorRequest::Consumers { vhosts, reply })).await?;
         consumers.retain(|consumer| {
             let kind = if consumer.group.is_some() { Kind::Group } else { Kind::Queue };
             (principal.may_monitor() || principal.is_owner(&consumer.user, Some(consumer.account)))
@@ -185,8 +214,8 @@ impl Broker {
 
     /// Returns the state of the alarms, without waiting for the shard.
     #[must_use]
-    pub fn alarms(&self) -> Alarms {
-        let shared = self.shared();
+    pub fn alarms(self) -> Alarms {
+        let shared = self.broker.shared();
         let is_set = |gauge: &AtomicU64| gauge.load(Ordering::Relaxed) != 0;
         Alarms {
             disk_full: is_set(&shared.metrics.held_disk_full),
@@ -200,20 +229,20 @@ impl Broker {
 
     /// Returns the latency histograms.
     #[must_use]
-    pub fn latencies(&self) -> &Latencies {
-        &self.shared().latencies
+    pub fn latencies(self) -> &'a Latencies {
+        &self.broker.shared().latencies
     }
 
     fn select_vhosts(
-        &self,
+        self,
         principal: &Principal,
         vhost: Option<&Name>,
     ) -> Result<BTreeSet<Name>, BrokerError> {
         if let Some(vhost) = vhost {
-            self.check_vhost(principal, vhost)?;
+            self.broker.check_vhost(principal, vhost)?;
             return Ok(BTreeSet::from([vhost.clone()]));
         }
-        let served = self.shared().served_vhosts.all();
+        let served = self.broker.shared().served_vhosts.all();
         Ok(served.into_iter().filter(|vhost| principal.may_enter(vhost)).collect())
     }
 }

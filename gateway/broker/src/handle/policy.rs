@@ -1,6 +1,6 @@
 //! The handle through which policies are read and changed.
 
-use super::Broker;
+use super::{Admin, Broker};
 use crate::access::Principal;
 use crate::destination::{Forwarding, resolve_publish};
 use crate::shard::command::Command;
@@ -24,7 +24,7 @@ use crate::types::request::{Publish, Reply};
 /// # use framegate_broker::{Broker, Name};
 /// # async fn example(broker: &Broker) -> Result<(), PolicyError> {
 /// let body = serde_json::json!({ "pattern": "^orders", "definition": { "message-ttl": 60_000 } });
-/// let policies = broker.policies(&Name::from_static("/"));
+/// let policies = broker.admin().policies(&Name::from_static("/"));
 /// policies.put(Policy::from_json(PolicyKind::Regular, "short-lived", &body)?).await?;
 /// # Ok(())
 /// # }
@@ -36,12 +36,6 @@ pub struct Policies {
 }
 
 impl Broker {
-    /// Returns the policies of a vhost.
-    #[must_use]
-    pub fn policies(&self, vhost: &Name) -> Policies {
-        Policies { broker: self.clone(), vhost: vhost.clone() }
-    }
-
     /// Checks a user's topic permissions against the places to which a queue forwards its messages. Call it before
     /// publishing to the queue on that user's behalf.
     ///
@@ -69,6 +63,14 @@ impl Broker {
         publish: Publish,
     ) -> Result<(), BrokerError> {
         resolve_publish(self.shared(), principal, vhost, publish).map(drop).map_err(BrokerError::from)
+    }
+}
+
+impl Admin<'_> {
+    /// Returns the policies of a vhost.
+    #[must_use]
+    pub fn policies(self, vhost: &Name) -> Policies {
+        Policies { broker: self.broker.clone(), vhost: vhost.clone() }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Broker, PublishCheck};
+use super::{Admin, Broker, PublishCheck};
 use crate::access::Principal;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
@@ -13,45 +13,47 @@ impl Broker {
     pub fn report_refusal(&self, principal: &Principal, vhost: &Name, error: &BrokerError) {
         self.shared().report_refusal(principal, vhost, error, None);
     }
+}
 
+impl Admin<'_> {
     /// Returns the recent problems of a vhost, in no particular order. They name other users and any object, so
     /// only a user who may monitor the broker gets them.
     ///
     /// # Errors
     /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal may not enter or monitor it.
-    pub fn problems(&self, principal: &Principal, vhost: &Name) -> Result<Vec<Problem>, BrokerError> {
-        self.check_vhost(principal, vhost)?;
+    pub fn problems(self, principal: &Principal, vhost: &Name) -> Result<Vec<Problem>, BrokerError> {
+        self.broker.check_vhost(principal, vhost)?;
         if !principal.may_monitor() {
             return Err(principal.forbidden(Access::Read, Kind::Vhost, vhost, vhost));
         }
-        Ok(self.shared().problems.recent(|other| other == vhost))
+        Ok(self.broker.shared().problems.recent(|other| other == vhost))
     }
 
     /// Removes the recent problems of all vhosts and returns them, so that a mirror can pass them to the owner.
     #[must_use]
-    pub fn take_problems(&self) -> Vec<Problem> {
-        self.shared().problems.take()
+    pub fn take_problems(self) -> Vec<Problem> {
+        self.broker.shared().problems.take()
     }
 
     /// Lists and counts the problems that a mirror has taken. They get the time of this call.
-    pub fn add_problems(&self, problems: &[Problem]) {
+    pub fn add_problems(self, problems: &[Problem]) {
         for problem in problems {
             if let Ok(vhost) = Name::new(&problem.vhost) {
-                self.shared().report(&problem.to_incident(&vhost));
+                self.broker.shared().report(&problem.to_incident(&vhost));
             }
         }
     }
 
     /// Returns the number of messages and requests that have had each problem since startup.
     #[must_use]
-    pub fn problem_totals(&self) -> BTreeMap<Reason, u64> {
-        self.shared().problems.totals()
+    pub fn problem_totals(self) -> BTreeMap<Reason, u64> {
+        self.broker.shared().problems.totals()
     }
 
     /// Returns what a queue, topic or exchange has discarded and refused. Permissions are not checked.
     #[must_use]
-    pub fn losses(&self, vhost: &str, place: Place, name: &str) -> Losses {
-        self.shared().problems.losses(vhost, place, name)
+    pub fn losses(self, vhost: &str, place: Place, name: &str) -> Losses {
+        self.broker.shared().problems.losses(vhost, place, name)
     }
 }
 

@@ -43,7 +43,7 @@ impl Broker {
                 retained: Some(Box::new(RetainedQuery { after, listing })),
             };
             let page = self.ask(|reply| Command::Page(PageRequest { query, reply })).await?;
-            self.wait_until_durable().await?;
+            self.admin().wait_until_durable().await?;
             match page.retained_after {
                 Some(name) if page.events.is_empty() => after = name,
                 next => return Ok((page.events, next.is_some())),

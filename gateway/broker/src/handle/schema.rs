@@ -1,6 +1,6 @@
 //! The handle through which schemas are read and changed.
 
-use super::Broker;
+use super::{Admin, Broker};
 use crate::types::name::Name;
 use crate::types::policy::{PolicyChange, PolicyError};
 use crate::types::schema::{Schema, SchemaCounters};
@@ -14,17 +14,17 @@ pub struct Schemas {
     vhost: Name,
 }
 
-impl Broker {
+impl<'a> Admin<'a> {
     /// Returns the schemas of a vhost.
     #[must_use]
-    pub fn schemas(&self, vhost: &Name) -> Schemas {
-        Schemas { broker: self.clone(), vhost: vhost.clone() }
+    pub fn schemas(self, vhost: &Name) -> Schemas {
+        Schemas { broker: self.broker.clone(), vhost: vhost.clone() }
     }
 
     /// Returns the outcomes of the schema checks since startup.
     #[must_use]
-    pub fn schema_counters(&self) -> &SchemaCounters {
-        self.shared().schemas.counters()
+    pub fn schema_counters(self) -> &'a SchemaCounters {
+        self.broker.shared().schemas.counters()
     }
 }
 
@@ -56,7 +56,7 @@ impl Schemas {
     /// if the broker has stopped.
     pub async fn put(&self, schema: Schema) -> Result<bool, PolicyError> {
         let change = PolicyChange::Schema(schema.name().clone(), Some(schema));
-        self.broker.policies(&self.vhost).change(change).await.map(|existed| !existed)
+        self.broker.admin().policies(&self.vhost).change(change).await.map(|existed| !existed)
     }
 
     /// Deletes a schema, and returns whether it existed.
@@ -65,6 +65,6 @@ impl Schemas {
     /// As for [`put`](Self::put).
     pub async fn delete(&self, name: &str) -> Result<bool, PolicyError> {
         let Ok(name) = Name::declared(name) else { return Ok(false) };
-        self.broker.policies(&self.vhost).change(PolicyChange::Schema(name, None)).await
+        self.broker.admin().policies(&self.vhost).change(PolicyChange::Schema(name, None)).await
     }
 }

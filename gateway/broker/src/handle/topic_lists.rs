@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use super::Broker;
+use super::Admin;
 use crate::access::Principal;
 use crate::limits::TOPIC_SLICE_MAX;
 use crate::shard::command::{Command, MonitorRequest, TopicSlice};
@@ -16,26 +16,26 @@ const NAME_SLICE_MAX: usize = 4 * TOPIC_SLICE_MAX;
 
 /// These calls omit the topics that the principal may not see. They fail with `NotFound` if the vhost does not
 /// exist, and with `Forbidden` if the principal has no access to it.
-impl Broker {
+impl Admin<'_> {
     /// Returns the topics at these positions among all topics of the vhost, in name order.
     pub async fn topic_range(
-        &self,
+        self,
         principal: &Principal,
         vhost: &Name,
         range: Range<usize>,
     ) -> Result<Vec<TopicStats>, BrokerError> {
-        self.check_vhost(principal, vhost)?;
+        self.broker.check_vhost(principal, vhost)?;
         self.read_topic_range(principal, vhost, range).await
     }
 
     /// Returns those of the named topics that exist.
     pub async fn named_topics(
-        &self,
+        self,
         principal: &Principal,
         vhost: &Name,
         names: &[Name],
     ) -> Result<Vec<TopicStats>, BrokerError> {
-        self.check_vhost(principal, vhost)?;
+        self.broker.check_vhost(principal, vhost)?;
         let mut topics = Vec::new();
         for names in names.chunks(TOPIC_SLICE_MAX) {
             topics.append(&mut self.read_topics(vhost, TopicSlice::Named(names.to_vec())).await?);
@@ -46,13 +46,13 @@ impl Broker {
 
     /// Returns the first `max` topic names that match, in order. `matches` does not run on the shard.
     pub async fn find_topics(
-        &self,
+        self,
         principal: &Principal,
         vhost: &Name,
         matches: &(dyn Fn(&str) -> bool + Sync),
         max: usize,
     ) -> Result<Vec<Name>, BrokerError> {
-        self.check_vhost(principal, vhost)?;
+        self.broker.check_vhost(principal, vhost)?;
         let mut found = Vec::new();
         let mut after = None;
         while found.len() < max {
@@ -62,7 +62,7 @@ impl Broker {
                 max: NAME_SLICE_MAX,
                 reply,
             };
-            let names = self.ask(|reply| Command::Monitor(request(reply))).await?;
+            let names = self.broker.ask(|reply| Command::Monitor(request(reply))).await?;
             let Some(last) = names.last() else { break };
             after = Some(last.clone());
             found.extend(
@@ -76,12 +76,12 @@ impl Broker {
 
     /// Returns how many topics the shard has read for statistics and lists since startup.
     #[must_use]
-    pub fn topics_inspected(&self) -> u64 {
-        self.shared().meter.topics_inspected.load(Ordering::Relaxed)
+    pub fn topics_inspected(self) -> u64 {
+        self.broker.shared().meter.topics_inspected.load(Ordering::Relaxed)
     }
 
     pub(super) async fn read_topic_range(
-        &self,
+        self,
         principal: &Principal,
         vhost: &Name,
         range: Range<usize>,
@@ -102,8 +102,8 @@ impl Broker {
         }
     }
 
-    async fn read_topics(&self, vhost: &Name, slice: TopicSlice) -> Result<Vec<TopicStats>, BrokerError> {
-        self.ask(|reply| Command::Monitor(MonitorRequest::Topics { vhost: vhost.clone(), slice, reply }))
-            .await
+    async fn read_topics(self, vhost: &Name, slice: TopicSlice) -> Result<Vec<TopicStats>, BrokerError> {
+        let vhost = vhost.clone();
+        self.broker.ask(|reply| Command::Monitor(MonitorRequest::Topics { vhost, slice, reply })).await
     }
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use super::Broker;
+use super::Admin;
 use crate::access::{Action, Principal};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shared::{KeyHint, Meter, Path, Tally};
@@ -17,15 +17,15 @@ use crate::types::name::Name;
 use crate::types::request::{Effect, JobReply, JobRequest, Reply, Request};
 use crate::types::transfer::{Transfer, TransferPath};
 
-impl Broker {
+impl Admin<'_> {
     /// Returns what clients have published and received since the previous call, and resets those counts.
     ///
     /// A path can occur more than once. Permissions are not checked, and a server's management service calls
     /// this periodically, so nothing else in a server may.
     #[must_use]
-    pub fn take_transfers(&self) -> Vec<Transfer> {
-        let meter = &self.shared().meter;
-        let topology = self.shared().topology.load_full();
+    pub fn take_transfers(self) -> Vec<Transfer> {
+        let meter = &self.broker.shared().meter;
+        let topology = self.broker.shared().topology.load_full();
         let mut transfers = Vec::with_capacity(meter.paths());
         meter.take(&mut |(vhost, protocol), path, messages| {
             let path = match path {
@@ -48,7 +48,7 @@ impl Broker {
     /// Counts events that a mirror has delivered to the subscribers of `patterns`, or of unrecorded topics if
     /// there are none.
     pub fn count_remote_deliveries(
-        &self,
+        self,
         vhost: Name,
         protocol: &'static str,
         patterns: Vec<Name>,
@@ -59,7 +59,7 @@ impl Broker {
             false => TransferPath::FromSubscription(patterns.into()),
         };
         let add = |tally: &mut Tally<'_>| tally.add(Path::Named(path), events as usize);
-        self.shared().meter.count(ConnectionId(0), (vhost, protocol), add);
+        self.broker.shared().meter.count(ConnectionId(0), (vhost, protocol), add);
     }
 }
 

@@ -2,28 +2,30 @@
 
 use tokio::sync::watch;
 
-use super::Broker;
+use super::{Admin, Broker};
 use crate::shard::command::{Command, MonitorRequest, VhostChange};
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
 
 impl Broker {
-    /// Returns the vhosts that the broker serves, in sorted order.
-    #[must_use]
-    pub fn vhosts(&self) -> Vec<Name> {
-        self.shared().served_vhosts.all()
-    }
-
     /// Returns whether the broker serves a vhost.
     #[must_use]
     pub fn has_vhost(&self, vhost: &Name) -> bool {
         self.shared().served_vhosts.contains(vhost)
     }
+}
+
+impl Admin<'_> {
+    /// Returns the vhosts that the broker serves, in sorted order.
+    #[must_use]
+    pub fn vhosts(self) -> Vec<Name> {
+        self.broker.shared().served_vhosts.all()
+    }
 
     /// Returns a receiver that is notified whenever a vhost is added or deleted.
     #[must_use]
-    pub fn watch_vhosts(&self) -> watch::Receiver<()> {
-        self.shared().served_vhosts.subscribe()
+    pub fn watch_vhosts(self) -> watch::Receiver<()> {
+        self.broker.shared().served_vhosts.subscribe()
     }
 
     /// Serves a vhost, with any data that is stored for it. This is idempotent.
@@ -33,7 +35,7 @@ impl Broker {
     ///
     /// # Errors
     /// `Invalid` for an empty name, or `Limit` if the broker already serves `limits::VHOSTS_MAX` vhosts.
-    pub async fn add_vhost(&self, vhost: &Name) -> Result<(), BrokerError> {
+    pub async fn add_vhost(self, vhost: &Name) -> Result<(), BrokerError> {
         self.change_vhost(vhost, VhostChange::Add).await
     }
 
@@ -42,22 +44,22 @@ impl Broker {
     ///
     /// # Errors
     /// `Invalid` for an empty name, or `InUse` if an [engine](crate::external) stores topics of the vhost.
-    pub async fn remove_vhost(&self, vhost: &Name) -> Result<(), BrokerError> {
+    pub async fn remove_vhost(self, vhost: &Name) -> Result<(), BrokerError> {
         self.change_vhost(vhost, VhostChange::Remove).await
     }
 
     /// Returns the vhosts that have stored data but are not served. It scans all definitions and keys.
-    pub async fn unserved_vhosts(&self) -> Result<Vec<Name>, BrokerError> {
-        let stored = self.ask(|reply| Command::Monitor(MonitorRequest::StoredVhosts(reply))).await?;
-        Ok(stored.into_iter().filter(|vhost| !vhost.is_empty() && !self.has_vhost(vhost)).collect())
+    pub async fn unserved_vhosts(self) -> Result<Vec<Name>, BrokerError> {
+        let stored = self.broker.ask(|reply| Command::Monitor(MonitorRequest::StoredVhosts(reply))).await?;
+        Ok(stored.into_iter().filter(|vhost| !vhost.is_empty() && !self.broker.has_vhost(vhost)).collect())
     }
 
     /// Logs a warning for each vhost that has messages or schedules but is not served. Call it after adding
     /// the vhosts at startup.
-    pub async fn warn_of_unserved_vhosts(&self) {
-        let stored = self.ask(|reply| Command::Monitor(MonitorRequest::StoredItems(reply))).await;
+    pub async fn warn_of_unserved_vhosts(self) {
+        let stored = self.broker.ask(|reply| Command::Monitor(MonitorRequest::StoredItems(reply))).await;
         for (vhost, items) in stored.unwrap_or_default() {
-            if items > 0 && !self.has_vhost(&vhost) {
+            if items > 0 && !self.broker.has_vhost(&vhost) {
                 tracing::warn!(
                     vhost = vhost.as_str(),
                     items,
@@ -67,10 +69,10 @@ impl Broker {
         }
     }
 
-    async fn change_vhost(&self, vhost: &Name, change: VhostChange) -> Result<(), BrokerError> {
+    async fn change_vhost(self, vhost: &Name, change: VhostChange) -> Result<(), BrokerError> {
         if vhost.is_empty() {
             return Err(BrokerError::Invalid { what: "vhost", value: String::new(), reason: "is empty" });
         }
-        self.ask(|reply| Command::ChangeVhost { vhost: vhost.clone(), change, reply }).await.map(drop)
+        self.broker.ask(|reply| Command::ChangeVhost { vhost: vhost.clone(), change, reply }).await.map(drop)
     }
 }

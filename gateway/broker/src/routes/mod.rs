@@ -202,7 +202,7 @@ impl Routes {
         result
     }
 
-    /// Starts the stored routes of a vhost after [`Broker::add_vhost`]. This is idempotent.
+    /// Starts the stored routes of a vhost after [`add_vhost`](crate::Admin::add_vhost). This is idempotent.
     ///
     /// # Errors
     /// Fails if the broker does not serve the vhost, or if the stored routes cannot be read.
@@ -220,7 +220,7 @@ impl Routes {
         Ok(())
     }
 
-    /// Stops the routes of a vhost. [`Broker::remove_vhost`] then deletes their definitions.
+    /// Stops the routes of a vhost. [Removing it](crate::Admin::remove_vhost) then deletes their definitions.
     ///
     /// The queues that its relays have bound elsewhere are deleted in the background, with their messages.
     pub async fn remove_vhost(&self, vhost: &Name) {

@@ -524,7 +524,7 @@ impl Supervisor {
         let Progress { forwarded, skipped, mut pending, .. } = progress;
         if stored.spec.source().is_own {
             // Problem reports list the routes, and must not wait for the disk.
-            pending = match self.broker.monitor(&self.vhost, Query::Queue(stored.queue())).await {
+            pending = match self.broker.admin().monitor(&self.vhost, Query::Queue(stored.queue())).await {
                 Ok(Reply::Queue(queue)) => queue.ready + queue.unacked,
                 Ok(_) | Err(BrokerError::NotFound { .. }) => 0,
                 Err(error) => return Err(error.into()),

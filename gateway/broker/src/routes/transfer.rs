@@ -4,7 +4,7 @@ use tokio::sync::oneshot;
 
 use super::session::Session;
 use crate::access::Principal;
-use crate::handle::Broker;
+use crate::handle::Admin;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::Seq;
 use crate::types::message::{Envelope, Origin};
@@ -17,7 +17,7 @@ const SLICE_MAX: u64 = 256;
 /// How long a slice waits while a route or a rate limit withholds the source's ready messages.
 const PULL_WAIT_MS: u64 = 1000;
 
-/// The result of [`Broker::move_messages`].
+/// The result of [`Admin::move_messages`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Moved {
@@ -29,7 +29,7 @@ pub struct Moved {
     pub stopped_by: Option<BrokerError>,
 }
 
-impl Broker {
+impl Admin<'_> {
     /// Moves up to `count` messages from `source` to the tail of `target`, and returns once that is durable.
     /// It takes the [parked](crate::QueueStats::parked) messages first, then the ready ones, and no more of either
     /// than there are at the call. With `origin`, it moves only the messages that this queue, which need not exist,
@@ -51,7 +51,7 @@ impl Broker {
     /// missing, and `Invalid` if they are the same. An error after the first message is returned in
     /// [`Moved::stopped_by`].
     pub async fn move_messages(
-        &self,
+        self,
         principal: &Principal,
         vhost: &Name,
         source: &Name,
@@ -65,7 +65,7 @@ impl Broker {
         let stats = self.queue_statistics(principal, vhost, source).await?;
         self.queue_statistics(principal, vhost, target).await?;
         let transfer = Transfer {
-            session: Session::connect(self, principal, vhost, &format!("move {source} to {target}"))?,
+            session: Session::connect(self.broker, principal, vhost, &format!("move {source} to {target}"))?,
             source: source.clone(),
             target: Endpoint::Queue(target.clone()),
             origin: origin.cloned(),
@@ -89,13 +89,13 @@ impl Broker {
     /// # Errors
     /// `Locked` if the message is leased or is a job, and `Forbidden` without the permission to read the queue.
     pub async fn delete_message(
-        &self,
+        self,
         principal: &Principal,
         vhost: &Name,
         queue: &Name,
         seq: Seq,
     ) -> Result<bool, BrokerError> {
-        let mut session = Session::connect(self, principal, vhost, &format!("delete from {queue}"))?;
+        let mut session = Session::connect(self.broker, principal, vhost, &format!("delete from {queue}"))?;
         session.take(queue.clone(), seq, None).await
     }
 
@@ -105,14 +105,15 @@ impl Broker {
     /// # Errors
     /// As for both of them.
     pub async fn move_message(
-        &self,
+        self,
         principal: &Principal,
         message: Browsed,
         target: &Name,
     ) -> Result<bool, BrokerError> {
         let Origin { vhost, name: source, .. } = message.origin.clone();
         check_distinct(&source, target)?;
-        let mut session = Session::connect(self, principal, &vhost, &format!("move {source} to {target}"))?;
+        let mut session =
+            Session::connect(self.broker, principal, &vhost, &format!("move {source} to {target}"))?;
         session.take(source, message.seq, Some(Box::new((Endpoint::Queue(target.clone()), message)))).await
     }
 }

@@ -29,7 +29,7 @@ pub struct TopicSummary {
     pub events: u64,
     /// The events that were appended.
     pub published: u64,
-    /// Whether the vhost has too many topics for a [summary](crate::Broker::summary) to list them all.
+    /// Whether the vhost has too many topics for a [summary](crate::Admin::summary) to list them all.
     pub is_large: bool,
     /// Whether the principal may see every topic. Otherwise the totals cover only the listed topics.
     pub is_unrestricted: bool,

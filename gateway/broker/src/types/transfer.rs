@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::name::Name;
 
-/// The messages that took one path; see [`Broker::take_transfers`](crate::Broker::take_transfers).
+/// The messages that took one path; see [`Admin::take_transfers`](crate::Admin::take_transfers).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Transfer {

@@ -35,9 +35,9 @@ impl VhostAdmin {
         if large.is_some() {
             let mut busiest = sample.busiest_topics(vhost, max);
             busiest.retain(|name| statistics.topics.binary_search_by(|topic| topic.name.cmp(name)).is_err());
-            statistics.topics.append(&mut shard.broker().named_topics(principal, vhost, &busiest).await?);
+            statistics.topics.extend(shard.broker().admin().named_topics(principal, vhost, &busiest).await?);
         }
-        let consumers = shard.broker().consumers(principal, Some(vhost)).await?;
+        let consumers = shard.broker().admin().consumers(principal, Some(vhost)).await?;
         let sessions = self.session_totals().await?;
         let routes = shard.state().get::<Routes>().list(principal, vhost).await?;
         let bindings = match self.query(Query::Bindings { exchange: None, queue: None }).await? {

@@ -207,5 +207,5 @@ pub(super) async fn apply_deletions(
         deleted.get(name).is_some_and(|ids| ids.iter().any(|id| covers(*id, stored)))
             && !kept.iter().any(|(known, id)| **known == *name && *id == configured)
     };
-    Ok(broker.disown_sessions(Box::new(is_deleted)).await?)
+    Ok(broker.admin().disown_sessions(Box::new(is_deleted)).await?)
 }

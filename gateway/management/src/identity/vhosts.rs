@@ -188,7 +188,7 @@ impl ServedVhosts {
     }
 
     async fn add(&self, name: &Name) -> Result<(), IdentityError> {
-        self.broker.add_vhost(name).await?;
+        self.broker.admin().add_vhost(name).await?;
         if let Some(routes) = &self.routes {
             let failed = |error| format!("cannot start the routes of vhost \"{name}\": {error}");
             routes.add_vhost(name).await.map_err(|error| IdentityError::Unavailable(failed(error)))?;
@@ -200,7 +200,7 @@ impl ServedVhosts {
         if let Some(routes) = &self.routes {
             routes.remove_vhost(name).await;
         }
-        self.broker.remove_vhost(name).await?;
+        self.broker.admin().remove_vhost(name).await?;
         self.served.remove(name);
         tracing::info!(vhost = %name, "deleted the data of a vhost");
         Ok(())

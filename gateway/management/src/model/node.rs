@@ -73,14 +73,14 @@ impl Node {
     /// Adds a shard that the node owns, with its limits and alarms.
     pub fn add_shard(&mut self, shard: u16, broker: &Broker) {
         self.shards.push(shard);
-        let metrics = broker.metrics();
+        let metrics = broker.admin().metrics();
         self.index_bytes += metrics.index_bytes.load(Ordering::Relaxed);
         self.index_bytes_max += broker.limits().index_bytes_max as u64;
         self.disk_free_min_bytes = Some(broker.limits().disk_free_min_bytes);
-        for kind in broker.alarms().active() {
+        for kind in broker.admin().alarms().active() {
             self.alarms.push(Alarm::new(&self.name, shard, kind, describe(kind)));
         }
-        self.add_refusals(broker.limit_refusals());
+        self.add_refusals(broker.admin().limit_refusals());
     }
 
     /// Adds the refusals of a shard or a listener.

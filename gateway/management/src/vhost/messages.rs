@@ -184,8 +184,9 @@ impl VhostAdmin {
         complete(async move {
             let Client { broker, principal, vhost } = &admin.client;
             let count = count.unwrap_or(u64::MAX);
+            let origin = origin.as_ref();
             let moved =
-                broker.move_messages(principal, vhost, &source, &target, origin.as_ref(), count).await?;
+                broker.admin().move_messages(principal, vhost, &source, &target, origin, count).await?;
             admin.audit("move messages", &format!("{} from {source} to {target}", moved.count));
             Ok(moved)
         })
@@ -199,7 +200,7 @@ impl VhostAdmin {
         let object = format!("{} of {queue}", seq.0);
         let queue = queue.clone();
         let delete = async move {
-            let is_deleted = broker.delete_message(&principal, &vhost, &queue, seq).await?;
+            let is_deleted = broker.admin().delete_message(&principal, &vhost, &queue, seq).await?;
             is_deleted.then_some(()).ok_or_else(|| unknown_message(&queue, seq))
         };
         self.logged("delete message", &object, delete).await
@@ -246,7 +247,7 @@ impl VhostAdmin {
         let object = format!("{} of {queue} to {target}", seq.0);
         let queue = queue.clone();
         let transfer = async move {
-            let is_moved = broker.move_message(&principal, message, &target).await?;
+            let is_moved = broker.admin().move_message(&principal, message, &target).await?;
             is_moved.then_some(target).ok_or_else(|| unknown_message(&queue, seq))
         };
         self.logged("move message", &object, transfer).await

@@ -45,11 +45,11 @@ impl VhostAdmin {
         self.caller.require(Role::Monitor)?;
         let principal = &self.client.principal;
         let vhost = self.name();
-        let recorded = self.client.broker.problems(principal, vhost)?;
+        let recorded = self.client.broker.admin().problems(principal, vhost)?;
         let mut problems: Vec<_> = recorded.into_iter().map(RecentProblem::new).collect();
 
         let now_ms = now_ms();
-        problems.extend(blocked_publishers(vhost, &self.client.broker.alarms(), now_ms));
+        problems.extend(blocked_publishers(vhost, &self.client.broker.admin().alarms(), now_ms));
         let mut groups = self.summary().await?.groups;
         groups.retain(|group| group.is_beyond_retention);
         groups.sort_by_key(|group| std::cmp::Reverse(group.lag));

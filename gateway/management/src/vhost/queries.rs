@@ -102,14 +102,15 @@ impl VhostAdmin {
     }
 
     pub(crate) async fn topics(&self) -> Result<Vec<Topic>, Error> {
-        let statistics = self.client.broker.statistics(&self.client.principal, Some(self.name())).await?;
+        let statistics =
+            self.client.broker.admin().statistics(&self.client.principal, Some(self.name())).await?;
         Ok(self.describe_topics(&statistics.topics))
     }
 
     pub(crate) async fn named_topics(&self, names: &[Name]) -> Result<Vec<Topic>, Error> {
-        Ok(self.describe_topics(
-            &self.client.broker.named_topics(&self.client.principal, self.name(), names).await?,
-        ))
+        let topics =
+            self.client.broker.admin().named_topics(&self.client.principal, self.name(), names).await?;
+        Ok(self.describe_topics(&topics))
     }
 
     pub(crate) fn policies(&self, kind: PolicyKind) -> Vec<PolicyEntry> {
@@ -118,7 +119,7 @@ impl VhostAdmin {
 
     /// Returns the result of a read once a crash can no longer undo it. Only the broker's queries wait by themselves.
     pub async fn once_durable<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
-        self.client.broker.wait_until_durable().await?;
+        self.client.broker.admin().wait_until_durable().await?;
         result
     }
 
@@ -128,13 +129,13 @@ impl VhostAdmin {
 
     /// Adds a queue's statistics. A queue that was deleted meanwhile has none.
     pub(super) async fn complete_queue(&self, info: QueueInfo) -> Queue {
-        let stats =
-            self.client.broker.queue_statistics(&self.client.principal, self.name(), &info.name).await;
+        let admin = self.client.broker.admin();
+        let stats = admin.queue_statistics(&self.client.principal, self.name(), &info.name).await;
         self.describe_queue(info, stats.ok().as_ref())
     }
 
     pub(super) fn policy_store(&self) -> Policies {
-        self.client.broker.policies(self.name())
+        self.client.broker.admin().policies(self.name())
     }
 
     pub(super) fn unknown_policy(&self, name: &str) -> Error {
@@ -142,7 +143,7 @@ impl VhostAdmin {
     }
 
     pub(crate) async fn summary(&self) -> Result<Statistics, Error> {
-        Ok(self.client.broker.summary(&self.client.principal, Some(self.name())).await?)
+        Ok(self.client.broker.admin().summary(&self.client.principal, Some(self.name())).await?)
     }
 
     fn rates(&self, object: &Object) -> Rates {
@@ -154,7 +155,7 @@ impl VhostAdmin {
     }
 
     fn losses(&self, place: Place, name: &str) -> Losses {
-        self.client.broker.losses(self.name(), place, name)
+        self.client.broker.admin().losses(self.name(), place, name)
     }
 
     fn describe_exchange(&self, info: ExchangeInfo, policies: &Policies) -> Exchange {

@@ -35,7 +35,7 @@ impl VhostAdmin {
     }
 
     fn schema_store(&self) -> Schemas {
-        self.client.broker.schemas(self.name())
+        self.client.broker.admin().schemas(self.name())
     }
 
     fn unknown_schema(&self, name: &str) -> Error {

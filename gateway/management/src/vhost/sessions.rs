@@ -19,7 +19,8 @@ impl VhostAdmin {
             return Err(Error::invalid(format!("invalid max {max}: expected at most {PAGE_MAX}")));
         }
         let range = offset..offset.saturating_add(max);
-        let page = self.client.broker.sessions(&self.client.principal, self.name(), search, range).await?;
+        let page =
+            self.client.broker.admin().sessions(&self.client.principal, self.name(), search, range).await?;
         Ok(SessionPage {
             sessions: page.sessions.into_iter().map(Session::from).collect(),
             total: page.total,
@@ -32,7 +33,7 @@ impl VhostAdmin {
     /// 403 without [`Role::Monitor`].
     pub async fn session_totals(&self) -> Result<SessionTotals, Error> {
         self.caller.require(Role::Monitor)?;
-        let mut all = self.client.broker.session_totals().await?.into_iter();
+        let mut all = self.client.broker.admin().session_totals().await?.into_iter();
         Ok(all.find(|totals| totals.vhost == *self.name()).map(SessionTotals::from).unwrap_or_default())
     }
 
@@ -49,7 +50,7 @@ impl VhostAdmin {
         let delete = async move {
             let principal = &client.principal;
             let vhost = &client.vhost;
-            let result = client.broker.delete_session(principal, vhost, &protocol, &id).await;
+            let result = client.broker.admin().delete_session(principal, vhost, &protocol, &id).await;
             let session = format!("session {id:?} of protocol {protocol:?}");
             // The broker's errors call the session a queue.
             result.map_err(|error| match error {

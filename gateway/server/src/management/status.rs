@@ -37,7 +37,7 @@ pub(crate) fn read(node: &Node) -> NodeStatus {
         let usage = shard.store().usage(ShardId(0));
         // The node shows the figures of the shard with the least space.
         if usage.free_bytes.is_some_and(|free| status.disk_free_bytes.is_none_or(|least| free < least)) {
-            free_min_bytes = Some(shard.broker().disk_free_min_bytes());
+            free_min_bytes = Some(shard.broker().admin().disk_free_min_bytes());
         }
         status.disk_used_bytes += usage.disk_bytes;
         status.disk_free_bytes = status.disk_free_bytes.into_iter().chain(usage.free_bytes).min();

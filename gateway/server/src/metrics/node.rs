@@ -48,8 +48,9 @@ pub(super) fn with_shard_label(
 
 fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
     let broker = shard.broker();
+    let admin = broker.admin();
     collect_broker(samples, broker);
-    let messages = broker.message_counters();
+    let messages = admin.message_counters();
     samples.counter("messages_added", "Messages added to queues and topics", messages.added());
     let help = "Deliveries that the consumer's protocol could not carry";
     samples.counter("messages_undeliverable", help, messages.undeliverable());
@@ -63,9 +64,9 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
         samples.with_label("reason", reason, |samples| samples.counter("messages_removed", help, count));
     }
     collect_problems(samples, broker);
-    collect_refusals(samples, broker.limit_refusals());
+    collect_refusals(samples, admin.limit_refusals());
     collect_schemas(samples, broker);
-    samples.counter("topics_inspected", "Topics read for statistics and lists", broker.topics_inspected());
+    samples.counter("topics_inspected", "Topics read for statistics and lists", admin.topics_inspected());
     collect_storage(samples, shard);
     for engine in shard.bridges().snapshot() {
         samples.with_label("engine", &engine.name, |samples| engines::collect(samples, &engine));
@@ -81,7 +82,7 @@ fn collect_mirror(samples: &mut Samples, mirror: &MirrorShard) {
     counters.retain(|(.., value)| *value > 0);
     samples.with_label("mirror", true, |samples| {
         collect_protocols(samples, &counters);
-        collect_refusals(samples, mirror.broker().limit_refusals());
+        collect_refusals(samples, mirror.broker().admin().limit_refusals());
     });
 }
 
@@ -94,7 +95,7 @@ fn collect_protocols(samples: &mut Samples, counters: &[(&str, &str, u64)]) {
 }
 
 fn collect_problems(samples: &mut Samples, broker: &Broker) {
-    for (reason, count) in broker.problem_totals() {
+    for (reason, count) in broker.admin().problem_totals() {
         let help =
             "Messages and requests that were refused, discarded or filtered; framegate problems lists them";
         samples.with_label("reason", reason.as_str(), |samples| samples.counter("problems", help, count));
@@ -102,7 +103,7 @@ fn collect_problems(samples: &mut Samples, broker: &Broker) {
 }
 
 fn collect_schemas(samples: &mut Samples, broker: &Broker) {
-    let counters = broker.schema_counters();
+    let counters = broker.admin().schema_counters();
     let help = "Checks of a payload against a JSON Schema";
     samples.counter("schema_checks", help, counters.checked.load(Relaxed));
     for (mode, counter) in [("enforce", &counters.refused), ("warn", &counters.warned)] {
@@ -120,7 +121,7 @@ fn collect_refusals(samples: &mut Samples, refusals: &LimitRefusals) {
 }
 
 fn collect_broker(samples: &mut Samples, broker: &Broker) {
-    let metrics = broker.metrics();
+    let metrics = broker.admin().metrics();
     for ((name, value), description) in metrics.snapshot().into_iter().zip(Metrics::DESCRIPTIONS) {
         let add = if description.contains(GAUGE_MARK) { Samples::gauge } else { Samples::counter };
         add(samples, name, description.replace(GAUGE_MARK, "").trim().trim_end_matches('.'), value);
@@ -137,23 +138,20 @@ fn collect_broker(samples: &mut Samples, broker: &Broker) {
             samples.add(name, help, ConstGauge::new(value.as_secs_f64()));
         }
     }
-    for (alarm, is_raised) in broker.alarms().states() {
+    for (alarm, is_raised) in broker.admin().alarms().states() {
         let help = "1 while the alarm is raised";
         samples.with_label("alarm", alarm, |samples| samples.gauge("alarm", help, is_raised.into()));
     }
     let limits = broker.limits();
     let help = "Memory of the message index at which publishers are blocked";
     samples.gauge("index_limit_bytes", help, limits.index_bytes_max as u64);
-    let (definition_bytes, definition_bytes_max) = broker.definition_bytes();
+    let (definition_bytes, definition_bytes_max) = broker.admin().definition_bytes();
     samples.gauge("definition_bytes", "Memory of exchanges, bindings and queue arguments", definition_bytes);
     let help = "Memory of definitions at which new ones are refused";
     samples.gauge("definition_limit_bytes", help, definition_bytes_max);
-    samples.gauge(
-        "unread_bytes",
-        "Bytes of deliveries that consumers have not read",
-        broker.unread_bytes() as u64,
-    );
-    let latencies = broker.latencies();
+    let help = "Bytes of deliveries that consumers have not read";
+    samples.gauge("unread_bytes", help, broker.admin().unread_bytes() as u64);
+    let latencies = broker.admin().latencies();
     let help = "Time from receiving a batch of persistent messages until it is durable";
     samples.histogram("publish_confirm_seconds", help, &latencies.confirm);
     samples.histogram("storage_sync_seconds", "Time to write and sync a block of the log", &latencies.sync);
@@ -169,7 +167,7 @@ fn collect_storage(samples: &mut Samples, shard: &LocalShard) {
     if let Some(free) = usage.free_bytes {
         samples.gauge("storage_free_bytes", "Free bytes of the file system or quota", free);
     }
-    let free_min = shard.broker().disk_free_min_bytes();
+    let free_min = shard.broker().admin().disk_free_min_bytes();
     samples.gauge("storage_free_min_bytes", "Free bytes below which publishers are blocked", free_min);
     samples.gauge("storage_blocks_in_flight", "Blocks not yet durable", usage.blocks_in_flight);
     samples.counter("storage_syncs", "Times that the log was synced to stable storage", usage.syncs);
@@ -178,7 +176,7 @@ fn collect_storage(samples: &mut Samples, shard: &LocalShard) {
     samples.counter("storage_written_bytes", help, usage.bytes_written);
     samples.counter("storage_read_bytes", "Bytes read for message bodies", usage.bytes_read);
     let help = "Queues, consumer groups and topics paused at a message that cannot be read";
-    samples.gauge("storage_read_alarms", help, shard.broker().alarms().unreadable);
+    samples.gauge("storage_read_alarms", help, shard.broker().admin().alarms().unreadable);
 }
 
 fn collect_cluster(samples: &mut Samples, node: &Node) {

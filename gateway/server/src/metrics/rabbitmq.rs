@@ -68,40 +68,40 @@ const DETAILED_FAMILIES: &[Family<QueueStats>] = queue_families!("detailed_queue
 /// The metrics that are sums over the node's shards.
 const SHARD_FAMILIES: &[Family<Broker>] = &[
     ("connections", Type::Gauge, "Open connections", |b| {
-        let churn = b.churn();
+        let churn = b.admin().churn();
         churn.connections_opened.saturating_sub(churn.connections_closed)
     }),
-    ("connections_opened", Type::Counter, "Connections opened", |b| b.churn().connections_opened),
-    ("connections_closed", Type::Counter, "Connections closed", |b| b.churn().connections_closed),
+    ("connections_opened", Type::Counter, "Connections opened", |b| b.admin().churn().connections_opened),
+    ("connections_closed", Type::Counter, "Connections closed", |b| b.admin().churn().connections_closed),
     ("channels", Type::Gauge, "Open channels", |b| {
-        let churn = b.churn();
+        let churn = b.admin().churn();
         churn.channels_opened.saturating_sub(churn.channels_closed)
     }),
-    ("channels_opened", Type::Counter, "Channels opened", |b| b.churn().channels_opened),
-    ("channels_closed", Type::Counter, "Channels closed", |b| b.churn().channels_closed),
-    ("queues_declared", Type::Counter, "Declarations of queues", |b| b.churn().queues_declared),
-    ("queues_created", Type::Counter, "Queues created", |b| b.churn().queues_created),
-    ("queues_deleted", Type::Counter, "Queues deleted", |b| b.churn().queues_deleted),
+    ("channels_opened", Type::Counter, "Channels opened", |b| b.admin().churn().channels_opened),
+    ("channels_closed", Type::Counter, "Channels closed", |b| b.admin().churn().channels_closed),
+    ("queues_declared", Type::Counter, "Declarations of queues", |b| b.admin().churn().queues_declared),
+    ("queues_created", Type::Counter, "Queues created", |b| b.admin().churn().queues_created),
+    ("queues_deleted", Type::Counter, "Queues deleted", |b| b.admin().churn().queues_deleted),
     ("global_messages_received", Type::Counter, "Messages published", |b| {
-        b.metrics().published.load(Relaxed)
+        b.admin().metrics().published.load(Relaxed)
     }),
     ("global_messages_routed", Type::Counter, "Messages added to queues and topics", |b| {
-        b.message_counters().added()
+        b.admin().message_counters().added()
     }),
     ("global_messages_delivered", Type::Counter, "Messages delivered", |b| {
-        b.metrics().delivered.load(Relaxed)
+        b.admin().metrics().delivered.load(Relaxed)
     }),
     ("global_messages_acknowledged", Type::Counter, "Messages acknowledged", |b| {
-        b.metrics().acked.load(Relaxed)
+        b.admin().metrics().acked.load(Relaxed)
     }),
     ("global_messages_redelivered", Type::Counter, "Messages requeued", |b| {
-        b.metrics().requeued.load(Relaxed)
+        b.admin().metrics().requeued.load(Relaxed)
     }),
     ("global_messages_unroutable_dropped", Type::Counter, UNROUTABLE, |b| {
-        b.metrics().unroutable.load(Relaxed)
+        b.admin().metrics().unroutable.load(Relaxed)
     }),
     ("channel_messages_unroutable_dropped", Type::Counter, UNROUTABLE, |b| {
-        b.metrics().unroutable.load(Relaxed)
+        b.admin().metrics().unroutable.load(Relaxed)
     }),
 ];
 const UNROUTABLE: &str = "Publishes that matched no queue, including returned ones";
@@ -199,8 +199,9 @@ fn collect_totals(samples: &mut Samples, scrape: &Scrape, endpoint: Endpoint) {
     if endpoint == Endpoint::Aggregated {
         for &(name, kind, help, read) in QUEUE_FAMILIES {
             // A sum over the queues would fall when one is deleted.
+            let shards = &scrape.node.shards;
             let added =
-                || scrape.node.shards.local().map(|shard| shard.broker().message_counters().added()).sum();
+                || shards.local().map(|shard| shard.broker().admin().message_counters().added()).sum();
             add(
                 name,
                 kind,

@@ -58,11 +58,12 @@ impl Sampler {
         let brokers: Vec<_> =
             node.shards.local().map(|shard| (shard.index(), shard.broker().clone())).collect();
         for (index, broker) in brokers {
-            if let Ok(Ok(stats)) = timeout_at(started_at + TIMEOUT, broker.summary(&principal, None)).await {
+            let admin = broker.admin();
+            if let Ok(Ok(stats)) = timeout_at(started_at + TIMEOUT, admin.summary(&principal, None)).await {
                 objects += stats.queues.len() + stats.topics.len() + stats.groups.len();
                 shards.push((index, stats));
             }
-            if let Ok(Ok(vhosts)) = timeout_at(started_at + TIMEOUT, broker.session_totals()).await {
+            if let Ok(Ok(vhosts)) = timeout_at(started_at + TIMEOUT, admin.session_totals()).await {
                 objects +=
                     vhosts.iter().map(|totals| totals.sessions as usize).sum::<usize>() / SESSIONS_PER_OBJECT;
                 sessions.extend(vhosts);
@@ -79,8 +80,11 @@ impl Sampler {
 
 /// Lists the routes of every local vhost that answers before `deadline`.
 async fn read_routes(node: &Node, principal: &Principal, deadline: Instant) -> Vec<RouteInfo> {
-    let shards: Vec<_> =
-        node.shards.local().map(|shard| (shard.state().get::<Routes>(), shard.broker().vhosts())).collect();
+    let shards: Vec<_> = node
+        .shards
+        .local()
+        .map(|shard| (shard.state().get::<Routes>(), shard.broker().admin().vhosts()))
+        .collect();
     let mut all = Vec::new();
     for (routes, vhosts) in shards {
         for vhost in vhosts {

@@ -67,7 +67,7 @@ impl MirrorShard {
         let stalls = Arc::clone(&node.stalls);
         state.get::<Connections>().set_stall_check(move |_| stalls.is_recent());
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
-        state.get_or_init(|| broker.limit_refusals().clone());
+        state.get_or_init(|| broker.admin().limit_refusals().clone());
         identity.install(&state);
         let draining = watch::Sender::new(false);
         let waker = Box::pin(broker.wake_subscribers(fan_out::spawn_deliveries));
@@ -152,11 +152,11 @@ impl MirrorShard {
         let mut wanted = BTreeSet::<Name>::new();
         wanted.extend(names.filter_map(|name| Name::new(name).ok()));
         // Both fail only if the broker has stopped, and it then refuses the client anyway.
-        for vhost in self.broker().vhosts().iter().filter(|vhost| !wanted.contains(*vhost)) {
-            let _ = self.broker().remove_vhost(vhost).await;
+        for vhost in self.broker().admin().vhosts().iter().filter(|vhost| !wanted.contains(*vhost)) {
+            let _ = self.broker().admin().remove_vhost(vhost).await;
         }
         for vhost in wanted.iter().filter(|vhost| !self.broker().has_vhost(vhost)) {
-            let _ = self.broker().add_vhost(vhost).await;
+            let _ = self.broker().admin().add_vhost(vhost).await;
         }
         *revision = Some(directory.revision());
     }

@@ -113,7 +113,7 @@ impl ShardIdentity {
         let connections = state.get::<Connections>();
         let users = Arc::downgrade(&identity);
         // Protocols with limits of their own find the shard's counts in the state.
-        let refusals = state.get_or_init(|| broker.limit_refusals().clone());
+        let refusals = state.get_or_init(|| broker.admin().limit_refusals().clone());
         connections.set_limits(
             move |vhost| users.upgrade()?.directory().vhost(vhost)?.max_connections,
             refusals.as_ref().clone(),
@@ -127,7 +127,7 @@ impl ShardIdentity {
             vhosts: Mutex::new(vhosts),
         });
         this.update_vhosts().await.map_err(FatalError::storage)?;
-        broker.warn_of_unserved_vhosts().await;
+        broker.admin().warn_of_unserved_vhosts().await;
         state.get::<Slot>().0.get_or_init(|| Arc::clone(&this));
         Ok(this)
     }

@@ -378,7 +378,7 @@ async fn will_during_an_alarm() -> (Server, Client) {
     server.call(Request::Define(Define::Queue(spec))).await.expect("a queue");
     let mut client = server.log_in("ann").await;
     assert_eq!(client.call("WILL wills\nSEND q x").await, "OK");
-    while !server.deps.broker.alarms().memory {
+    while !server.deps.broker.admin().alarms().memory {
         let mut publish = message("x").into_queue_publish(Name::from_static("q"));
         publish.refuse_held = true;
         let _ = server.call(Request::Publish(publish)).await;

@@ -113,7 +113,7 @@ impl ShardCall for ExportShard {
 
     async fn run(self, shard: Management) -> Result<Self::Output, Error> {
         let mut exports = Vec::new();
-        for vhost in shard.broker().vhosts() {
+        for vhost in shard.broker().admin().vhosts() {
             match VhostExport::read(&shard, &vhost).await {
                 Ok(export) => exports.push(export),
                 Err(_) if !shard.broker().has_vhost(&vhost) => {}
@@ -152,7 +152,7 @@ impl VhostExport {
             retries::export(&queue.properties, &mut entry);
             queues.push(entry);
         }
-        let store = shard.broker().policies(vhost);
+        let store = shard.broker().admin().policies(vhost);
         for topic in &objects.topics {
             if let Some(spec) = store.declared_retention(&topic.name)
                 && !topic.name.starts_with(BACKLOG_TOPIC_PREFIX)
@@ -161,7 +161,7 @@ impl VhostExport {
                 let age = spec.age_ms_max.or(Some(topic.age_ms_max));
                 let bytes = spec.bytes_max.or(Some(topic.bytes_max));
                 let arguments =
-                    shard.broker().stream_arguments(vhost, &TopicSpec::stream(spec.name, age, bytes));
+                    shard.broker().admin().stream_arguments(vhost, &TopicSpec::stream(spec.name, age, bytes));
                 let mut entry = queue_entry(&topic.name, true, false, arguments);
                 for (mark, limit) in [(DEFAULT_AGE, spec.age_ms_max), (DEFAULT_BYTES, spec.bytes_max)] {
                     if limit.is_none() {
@@ -202,7 +202,7 @@ impl VhostExport {
             queues,
             exchanges: exchanges.collect(),
             bindings: bindings.collect(),
-            schemas: shard.broker().schemas(vhost).list().iter().map(Schema::to_json).collect(),
+            schemas: shard.broker().admin().schemas(vhost).list().iter().map(Schema::to_json).collect(),
         })
     }
 }

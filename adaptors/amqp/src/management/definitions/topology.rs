@@ -90,10 +90,10 @@ impl Plan {
         planner.default_type =
             entries.default_queue_type.as_deref().and_then(QueueType::parse).unwrap_or_default();
         if entries.keep_policies {
-            let store = shard.broker().policies(&planner.plan.vhost);
+            let store = shard.broker().admin().policies(&planner.plan.vhost);
             planner.kept_policies =
                 Some([PolicyKind::Regular, PolicyKind::Operator].map(|kind| store.list(kind)).concat());
-            planner.refuses_new_policies = shard.broker().has_messages(&planner.plan.vhost).await?;
+            planner.refuses_new_policies = shard.broker().admin().has_messages(&planner.plan.vhost).await?;
         }
         planner.check("policy", &entries.policies, |p, entry| p.add_policy(PolicyKind::Regular, entry));
         planner.check("operator policy", &entries.operator_policies, |p, entry| {
@@ -117,17 +117,17 @@ impl Plan {
     pub(super) async fn apply(self, shard: &Management) -> Result<(), Error> {
         let broker = shard.broker();
         let vhost = &self.vhost;
-        let mut changes = broker.watch_vhosts();
+        let mut changes = broker.admin().watch_vhosts();
         let is_served = async { changes.wait_for(|()| broker.has_vhost(vhost)).await.is_ok() };
         if tokio::time::timeout(VHOST_TIMEOUT, is_served).await != Ok(true) {
             return Err(Error::unavailable(format!("vhost '{vhost}' has not started")));
         }
-        let store = broker.policies(vhost);
+        let store = broker.admin().policies(vhost);
         if let Some(max) = self.max_queues {
             store.set_max_queues(self.interim_max_queues.or(max)).await?;
         }
         for schema in self.schemas.into_values() {
-            broker.schemas(vhost).put(schema).await?;
+            broker.admin().schemas(vhost).put(schema).await?;
         }
         let principal = unrestricted();
         for batch in self.existing.chunks(BATCH_SIZE) {
@@ -214,7 +214,7 @@ impl<'a> Planner<'a> {
             internal: info.internal,
             alternate: info.alternate,
         });
-        let store = shard.broker().policies(&plan.vhost);
+        let store = shard.broker().admin().policies(&plan.vhost);
         let streams = current.topics.iter().map(|topic| {
             let declared = store.declared_retention(&topic.name);
             let age = declared.as_ref().and_then(|spec| spec.age_ms_max).unwrap_or(topic.age_ms_max);
@@ -514,7 +514,8 @@ impl<'a> Planner<'a> {
     fn check_limits(&mut self, shard: &Management, current: &Objects) {
         let limits = shard.broker().limits();
         let plan = &mut self.plan;
-        let own_max = plan.max_queues.unwrap_or_else(|| shard.broker().policies(&plan.vhost).max_queues());
+        let own_max =
+            plan.max_queues.unwrap_or_else(|| shard.broker().admin().policies(&plan.vhost).max_queues());
         let mut queues_max = own_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
         let streams = plan.objects.iter().filter_map(Define::declared_topic).count();
         let is_queue =
@@ -530,7 +531,7 @@ impl<'a> Planner<'a> {
             plan.interim_max_queues = Some(total as u64);
             queues_max = total;
         }
-        let schemas = shard.broker().schemas(&plan.vhost).list();
+        let schemas = shard.broker().admin().schemas(&plan.vhost).list();
         let kept_schemas = schemas.iter().filter(|schema| !plan.schemas.contains_key(schema.name())).count();
         for (what, existing, added, max) in [
             ("queues", current.queues.len(), queues, queues_max.min(limits.queues_max)),

@@ -127,7 +127,7 @@ impl<'a> Rig<'a> {
         let is_rejection =
             |(reason, count): (&str, u64)| count > 0 && matches!(reason, "rejected" | "dead_lettered");
         Ok(groups.iter().any(|group| group.counts.dropped + group.counts.dead_lettered > 0)
-            || self.broker.message_counters().removed().any(is_rejection))
+            || self.broker.admin().message_counters().removed().any(is_rejection))
     }
 
     pub(super) async fn queued(&self) -> Result<u64, String> {

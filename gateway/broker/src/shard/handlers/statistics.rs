@@ -1,7 +1,7 @@
 //! Collects statistics for monitoring. The caller filters and sorts them, off the shard's thread.
 //!
 //! These replies have no gate, because metrics, health checks and problem reports must answer while the disk is
-//! stalled. Other callers follow them with `Broker::wait_until_durable`.
+//! stalled. Other callers follow them with `Admin::wait_until_durable`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
