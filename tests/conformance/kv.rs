@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering;
 
 use framegate_adaptor_api::store::migrate_queue;
 use framegate_broker::{
-    Broker, BrokerError, Config, KvStore, Limits, Name, Principal, Publish, PublishKind, Query, Reply,
-    Request,
+    Broker, BrokerError, Config, KvStore, Limits, Name, Principal, Publish, PublishKind, Request,
 };
 use framegate_frame::{Frame, FrameKind};
 use framegate_storage_journal::sim::{Crash, SimFiles};
@@ -56,8 +55,8 @@ fn record(id: &str, data: &[u8]) -> Publish {
 }
 
 async fn queue_length(broker: &Broker) -> Option<u64> {
-    match broker.call(&owner(), &name("/"), Request::Query(Query::Queue(name(QUEUE)))).await {
-        Ok(Reply::Queue(queue)) => Some(queue.ready),
+    match broker.admin().queries(&owner(), &name("/")).queue(&name(QUEUE)).await {
+        Ok(queue) => Some(queue.ready),
         Err(BrokerError::NotFound { .. }) => None,
         other => panic!("unexpected reply: {other:?}"),
     }

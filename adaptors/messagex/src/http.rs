@@ -65,12 +65,11 @@ async fn handle_query(
         Err(error) => return login_error(error),
     };
     match client.call(Request::Query(query)).await {
-        Ok(Reply::Queues(queues)) => match client.call(Request::Query(Query::Topics)).await {
-            Ok(Reply::Topics(topics)) => response(
+        Ok(Reply::Queues(queues)) => match client.queries().topics().await {
+            Ok(topics) => response(
                 StatusCode::OK,
                 list_json("queues", &queue_entries(&queues, &topics), queue_entry_json),
             ),
-            Ok(_) => broker_error(BrokerError::Stopping),
             Err(error) => broker_error(error),
         },
         Ok(reply) => response(StatusCode::OK, reply_json(&reply)),

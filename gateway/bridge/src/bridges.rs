@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::task;
 use framegate_broker::external::TopicSink;
-use framegate_broker::{Broker, BrokerError, Name, Principal, Query, Reply, Request};
+use framegate_broker::{Broker, BrokerError, Name, Principal};
 use framegate_engine::{EngineError, TopicEngine};
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
@@ -151,8 +151,8 @@ async fn sample(context: Arc<Context>) {
 }
 
 async fn measure_outbound(context: &Context) {
-    let query = Query::Queue(context.settings.topics.outbound_queue.clone());
-    if let Ok(Reply::Queue(queue)) = context.call(Request::Query(query)).await {
+    let queries = context.broker.admin().queries(&context.principal, &context.settings.topics.vhost);
+    if let Ok(queue) = queries.queue(&context.settings.topics.outbound_queue).await {
         context.stats.update_engine(|status| status.outbound_messages = queue.ready + queue.unacked);
     }
 }

@@ -73,7 +73,7 @@ pub use access::{AccessRules, Grant, LoginValidator, Principal, Revocation, User
 pub use clock::CalendarClock;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
 pub use handle::{Admin, Broker, Connection, Follower, KvStore, Outbox, Role};
-pub use handle::{KvReplica, PublishCheck};
+pub use handle::{KvReplica, PublishCheck, Queries};
 pub use histogram::{Histogram, Latencies};
 pub use inspect::{
     Fingerprints, InspectedQueue, InspectedTopic, Inspection, discarded_bodies, fingerprint, inspect,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use framegate_adaptor_api::connections::{ConnectionStatus, Connections, Disconnect, DisconnectCause};
-use framegate_broker::{ConnectionInfo, Name, Principal, Query, Reply, Request};
+use framegate_broker::{ConnectionInfo, Name, Principal};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -83,12 +83,8 @@ fn unknown_connection(id: u64, vhost: &str) -> Error {
 async fn broker_connections(shard: &Management) -> Result<HashMap<u64, ConnectionInfo>, Error> {
     let Some(vhost) = shard.broker().admin().vhosts().pop() else { return Ok(HashMap::new()) };
     let principal = Principal::unrestricted(Name::from_static("management"));
-    match shard.broker().call(&principal, &vhost, Request::Query(Query::Connections)).await? {
-        Reply::Connections(connections) => {
-            Ok(connections.into_iter().map(|info| (info.id.0, info)).collect())
-        }
-        other => Err(Error::unexpected(&other)),
-    }
+    let connections = shard.broker().admin().queries(&principal, &vhost).connections().await?;
+    Ok(connections.into_iter().map(|info| (info.id.0, info)).collect())
 }
 
 impl Caller {

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 
 use framegate_broker::policy::PolicyKind;
-use framegate_broker::{BrokerError, Kind, Name, Principal, Query, Reply};
+use framegate_broker::{BrokerError, Kind, Name, Principal};
 use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -143,10 +143,7 @@ impl ShardCall for Summarize {
         let Some(vhost) = selected.clone().or_else(|| caller.local_vhosts().pop()) else {
             return Ok(overview);
         };
-        overview.totals = match caller.vhost(&vhost)?.query(Query::Stats).await? {
-            Reply::Stats(stats) => stats.into(),
-            other => return Err(Error::unexpected(&other)),
-        };
+        overview.totals = caller.vhost(&vhost)?.client().queries().stats().await?.into();
         let table = shard.state().get::<RateTable>();
         let statistics = shard.broker().admin().summary(caller.principal(), selected.as_ref()).await?;
         let mut summed = Vec::new();

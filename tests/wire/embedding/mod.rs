@@ -12,7 +12,7 @@ use std::time::Duration;
 use framegate::api::{Authenticator, Client, Credentials, LoginError};
 use framegate::store::{ShardStore, StoragePlugin, StorageSettings, StoreError};
 use framegate::{Builder, ErrorKind, Gateway};
-use framegate_broker::{FeedItem, Name, Principal, Publish, Query, Reply, Request, Subscribe, feed};
+use framegate_broker::{FeedItem, Name, Principal, Publish, Query, Request, Subscribe, feed};
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage_journal::{Journal, Options};
 use framegate_storage_memory::MemoryStore;
@@ -51,11 +51,8 @@ async fn publish(client: &Client) {
 
 /// Returns the number of events that were published to `orders`, or `None` if the topic does not exist.
 async fn events(gateway: &Gateway) -> Option<u64> {
-    let query = Request::Query(Query::Topic(Name::from_static("orders")));
-    match gateway.client("/").expect("a client").call(query).await {
-        Ok(Reply::Topic(topic)) => Some(topic.next.0),
-        _ => None,
-    }
+    let client = gateway.client("/").expect("a client");
+    client.queries().topic(&Name::from_static("orders")).await.ok().map(|topic| topic.next.0)
 }
 
 #[tokio::test(flavor = "multi_thread")]

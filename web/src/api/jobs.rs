@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use framegate_broker::{
     JobId, JobInfo, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, NewDependencies,
-    NewJob, Reply, Request,
+    NewJob, Reply,
 };
 use framegate_frame::names::{DATACONTENTTYPE, TYPE};
 use framegate_management::{Error, VhostAdmin};
@@ -42,20 +42,13 @@ pub(super) fn routes() -> Router {
         .route("/jobs/{id}/promote", post(promote))
 }
 
-pub(super) async fn job_request(vhost: &VhostAdmin, request: JobRequest) -> Result<JobReply, Error> {
-    match vhost.client().call(Request::Job(Box::new(request))).await? {
-        Reply::Job(reply) => Ok(reply),
-        other => Err(Error::unexpected(&other)),
-    }
-}
-
 pub(super) fn unexpected_job_reply(reply: JobReply) -> Error {
     Error::unexpected(&Reply::Job(reply))
 }
 
 /// Lists the queues that have or have had jobs.
 async fn read_queues(vhost: &VhostAdmin) -> Result<Vec<JobQueueStats>, Error> {
-    match job_request(vhost, JobRequest::Stats).await? {
+    match vhost.call_jobs(JobRequest::Stats).await? {
         JobReply::Stats(stats) => Ok(stats.queues),
         other => Err(unexpected_job_reply(other)),
     }
@@ -106,7 +99,7 @@ async fn list(admin: Admin, Path(queue): Path<String>) -> ApiResult {
 }
 
 async fn read_jobs(vhost: &VhostAdmin, list: JobList) -> Result<Vec<JobInfo>, Error> {
-    match job_request(vhost, JobRequest::List(list)).await? {
+    match vhost.call_jobs(JobRequest::List(list)).await? {
         JobReply::Jobs(jobs) => Ok(jobs),
         other => Err(unexpected_job_reply(other)),
     }
@@ -185,7 +178,7 @@ async fn set_paused(admin: Admin, Path(queue): Path<String>, is_paused: bool) ->
 }
 
 async fn get_job(admin: Admin, Path(id): Path<String>) -> Result<Response, Error> {
-    match job_request(&admin.vhost()?, JobRequest::Get(JobId::from(id))).await? {
+    match admin.vhost()?.call_jobs(JobRequest::Get(JobId::from(id))).await? {
         JobReply::Jobs(jobs) if jobs.len() == 1 => {
             Ok(Json(StatusCode::OK, JobDetails::new(&jobs[0])).into_response())
         }

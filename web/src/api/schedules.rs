@@ -6,7 +6,7 @@ use axum::routing::{delete, get};
 use framegate_broker::{JobReply, JobRequest, Schedule, Timing};
 use serde::Serialize;
 
-use super::jobs::{job_request, unexpected_job_reply};
+use super::jobs::unexpected_job_reply;
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
 
@@ -15,7 +15,7 @@ pub(super) fn routes() -> Router {
 }
 
 async fn list(admin: Admin) -> ApiResult {
-    let schedules = match job_request(&admin.vhost()?, JobRequest::Schedules(None)).await? {
+    let schedules = match admin.vhost()?.call_jobs(JobRequest::Schedules(None)).await? {
         JobReply::Schedules(schedules) => schedules,
         other => return Err(unexpected_job_reply(other)),
     };

@@ -3,8 +3,8 @@
 use axum::Router;
 use axum::routing::get;
 use framegate_bridge::Bridges;
-use framegate_broker::{EventInfo, Kind, Query, Reply, Request};
-use framegate_management::{Alarm, Counts, Error, Listener, Rates, Totals};
+use framegate_broker::{EventInfo, Kind};
+use framegate_management::{Alarm, Counts, Listener, Rates, Totals};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -115,11 +115,9 @@ async fn engines(admin: Admin) -> ApiResult {
 /// Returns the retained broker events after a sequence number, oldest first.
 async fn events(admin: Admin) -> ApiResult {
     let max = u32::try_from(integer::<u64>(&admin.query, "max")?.unwrap_or(1000)).unwrap_or(u32::MAX);
-    let query = Query::Events { after: integer(&admin.query, "after")?.unwrap_or(0), max };
-    match admin.vhost()?.client().call(Request::Query(query)).await? {
-        Reply::Events(rows) => Ok(Json::ok(json!({ "events": rows.iter().map(event).collect::<Vec<_>>() }))),
-        other => Err(Error::unexpected(&other)),
-    }
+    let after = integer(&admin.query, "after")?.unwrap_or(0);
+    let rows = admin.vhost()?.client().queries().events(after, max).await?;
+    Ok(Json::ok(json!({ "events": rows.iter().map(event).collect::<Vec<_>>() })))
 }
 
 /// A broker event.

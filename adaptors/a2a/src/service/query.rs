@@ -1,6 +1,6 @@
 //! Routes requests to agent instances, and queries agents about their tasks.
 
-use framegate_broker::{JobReply, JobRequest, Name, Publish, Query, Reply, Request};
+use framegate_broker::{JobReply, JobRequest, Name, Publish, Reply, Request};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -31,10 +31,9 @@ async fn has_worker(gateway: &Gateway, queue: &str) -> bool {
 
 /// Returns the number of consumers, or `None` if the queue does not exist.
 async fn consumers(gateway: &Gateway, queue: Name) -> Option<u32> {
-    match gateway.call_broker(Request::Query(Query::Queue(queue))).await {
-        Ok(Reply::Queue(queue)) => Some(queue.consumers),
-        _ => None,
-    }
+    let info =
+        gateway.http.broker.admin().queries(&queues::principal(), &gateway.http.vhost).queue(&queue).await;
+    info.ok().map(|info| info.consumers)
 }
 
 /// Selects the queue for a request: that of the instance handling the task if it still exists, otherwise

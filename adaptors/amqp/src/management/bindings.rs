@@ -6,8 +6,8 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use framegate_broker::{BindTarget, BindingSpec, Define, Name, Query, Reply, Request};
-use framegate_management::{Error, TopicQuery};
+use framegate_broker::{BindTarget, BindingSpec, Define, Name};
+use framegate_management::TopicQuery;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
@@ -136,11 +136,8 @@ async fn find_binding(call: &Call) -> ApiResult<BindingSpec> {
     let text = call.required("key")?;
     let (key, hash) = text.split_once('~').unwrap_or((text, ""));
     let key = percent_decode_str(key).decode_utf8_lossy();
-    let query = Query::Bindings { exchange: Some(call.exchange("source")?), queue: None };
-    let bindings = match call.admin()?.client().call(Request::Query(query)).await? {
-        Reply::Bindings(bindings) => bindings,
-        other => return Err(Error::unexpected(&other).into()),
-    };
+    let source = call.exchange("source")?;
+    let bindings = call.admin()?.client().queries().bindings(Some(source), None).await?;
     let found = bindings.into_iter().find(|binding| {
         destination(&binding.target) == destination(&target)
             && binding.key.as_str() == key

@@ -2,10 +2,9 @@
 
 use framegate_adaptor_api::now_ms;
 use framegate_broker::{
-    BrokerError, Define, Kind, Name, Query, QueueInfo, QueueSpec, QueueType, Reply, Request, TopicInfo,
-    TopicSpec,
+    BrokerError, Define, Kind, Name, QueueInfo, QueueSpec, QueueType, TopicInfo, TopicSpec,
 };
-use framegate_management::{Error, Queue, Topic, TopicOrder, TopicQuery, VhostAdmin};
+use framegate_management::{Queue, Topic, TopicOrder, TopicQuery, VhostAdmin};
 use serde_json::{Value, json};
 
 use super::connections::consumer_rows;
@@ -29,17 +28,20 @@ pub(super) enum QueueOrStream {
 
 /// Looks up a name as AMQP does: a queue first, and then a topic.
 pub(super) async fn find(admin: &VhostAdmin, name: &Name) -> ApiResult<Option<QueueOrStream>> {
-    for query in [Query::Queue(name.clone()), Query::Topic(name.clone())] {
-        match admin.client().call(Request::Query(query)).await {
-            Ok(Reply::Queue(info)) => return Ok(Some(QueueOrStream::Queue(info))),
-            Ok(Reply::Topic(info)) => return Ok(Some(QueueOrStream::Stream(info))),
-            Ok(other) => return Err(Error::unexpected(&other).into()),
-            // A token's scopes can allow the queue but not the topic of that name.
-            Err(BrokerError::NotFound { .. } | BrokerError::Forbidden { kind: Kind::Topic, .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
+    let queries = admin.client().queries();
+    let found = match queries.queue(name).await {
+        Err(error) if is_missing(&error) => queries.topic(name).await.map(QueueOrStream::Stream),
+        found => found.map(QueueOrStream::Queue),
+    };
+    match found {
+        Err(error) if is_missing(&error) => Ok(None),
+        found => Ok(Some(found?)),
     }
-    Ok(None)
+}
+
+/// A token's scopes can allow the queue but not the topic of that name.
+fn is_missing(error: &BrokerError) -> bool {
+    matches!(error, BrokerError::NotFound { .. } | BrokerError::Forbidden { kind: Kind::Topic, .. })
 }
 
 pub(super) async fn list(call: Call) -> ApiResult {

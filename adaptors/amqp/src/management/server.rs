@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use framegate_adaptor_api::now_ms;
-use framegate_broker::{Query, QueueType, Request};
+use framegate_broker::QueueType;
 use framegate_management::identity::{Change, Directory};
 use framegate_management::{Alarm, Error, Management, Node, Role, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
@@ -343,7 +343,7 @@ pub(super) async fn check_protocol(call: Call) -> ApiResult {
 /// Sends a request to the vhost's shard, and returns the reason if it fails.
 async fn probe_shard(call: &Call) -> ApiResult<Option<String>> {
     let admin = call.admin()?;
-    let reply = admin.client().call(Request::Query(Query::Stats)).await;
+    let reply = admin.client().queries().stats().await;
     Ok(reply.err().map(|error| error.to_string()))
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use framegate_broker::{
-    Broker, BrokerError, Connection, Name, Outbox, Principal, Publish, Published, Reply, Request, Role,
-    Subscribe, Subscription,
+    Broker, BrokerError, Connection, Name, Outbox, Principal, Publish, Published, Queries, Reply, Request,
+    Role, Subscribe, Subscription,
 };
 
 use crate::plugin::per_vhost::PerVhost;
@@ -170,6 +170,12 @@ impl Client {
     /// Returns the broker's error.
     pub async fn call(&self, request: Request) -> Result<Reply, BrokerError> {
         self.broker.call(&self.principal, &self.vhost, request).await
+    }
+
+    /// Returns the user's queries, such as `queue(name)`.
+    #[must_use]
+    pub fn queries(&self) -> Queries<'_> {
+        self.broker.admin().queries(&self.principal, &self.vhost)
     }
 
     /// Publishes a message and waits for its confirm.

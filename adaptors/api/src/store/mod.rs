@@ -7,7 +7,7 @@ mod records;
 
 use framegate_broker::{
     Broker, BrokerError, ConsumerId, Define, Delivery, Effect, Fetch, Lease, Name, Outbox, Outcome, Position,
-    Principal, Query, Reply, Request, RequestId, Role, Settle,
+    Principal, Reply, Request, RequestId, Role, Settle,
 };
 pub use framegate_broker::{KvEntry, KvStore, StoreBatch, StoreRequest, WriteBatch};
 pub use records::{Record, RecordStore};
@@ -37,9 +37,9 @@ pub async fn migrate_queue(
     let name = Name::from_static(queue);
     let owner = Principal::internal(name.clone());
     let vhost = store.vhost();
-    let mut remaining = match broker.call(&owner, vhost, Request::Query(Query::Queue(name.clone()))).await {
-        Ok(Reply::Queue(info)) => info.ready,
-        Ok(_) | Err(BrokerError::NotFound { .. }) => return Ok(()),
+    let mut remaining = match broker.admin().queries(&owner, vhost).queue(&name).await {
+        Ok(info) => info.ready,
+        Err(BrokerError::NotFound { .. }) => return Ok(()),
         Err(error) => return Err(error),
     };
     tracing::info!(queue, %vhost, records = remaining, "moving plugin state to the key-value store");

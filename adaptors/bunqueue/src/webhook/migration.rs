@@ -4,9 +4,7 @@ use std::collections::HashMap;
 
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::store::Record as _;
-use framegate_broker::{
-    BrokerError, Define, JobId, JobList, JobReply, JobRequest, Name, Query, Reply, Request,
-};
+use framegate_broker::{BrokerError, Define, JobId, JobList, JobReply, JobRequest, Name, Reply, Request};
 use framegate_frame::Frame;
 
 use super::{LEGACY_QUEUE, Webhook};
@@ -19,9 +17,9 @@ const MIGRATED_PREFIX: &str = "migrated/";
 /// `client` must have access to internal queues.
 pub(super) async fn migrate(client: &Client) -> Result<(), BrokerError> {
     let queue = Name::from_static(LEGACY_QUEUE);
-    let stored = match client.call(Request::Query(Query::Queue(queue.clone()))).await {
-        Ok(Reply::Queue(info)) => info.ready,
-        Ok(_) | Err(BrokerError::NotFound { .. }) => return Ok(()),
+    let stored = match client.queries().queue(&queue).await {
+        Ok(info) => info.ready,
+        Err(BrokerError::NotFound { .. }) => return Ok(()),
         Err(error) => return Err(error),
     };
     let jobs = list_jobs(client, &queue).await?;

@@ -7,9 +7,7 @@ use axum::http::Response;
 use framegate_adaptor_api::{Client, task};
 use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{HISTORY_BYTES_MAX, REMOVAL_OFFSETS_MAX};
-use framegate_broker::{
-    BrokerError, FeedEvent, GroupStart, History, HistoryQuery, Name, Offset, Reply, Request,
-};
+use framegate_broker::{BrokerError, FeedEvent, GroupStart, History, HistoryQuery, Name, Offset};
 use serde_json::{Value, json};
 
 use super::problem::Problem;
@@ -68,7 +66,7 @@ pub(crate) async fn read(
     let request = HistoryRequest::read(topic, query)?;
     let filters = filters(query)?;
     let mut history = if filters.is_empty() {
-        read_page(client, request.query).await?
+        client.queries().history(request.query).await?
     } else {
         let is_match = |event: &FeedEvent| filters.matches_message(codec, codec.feed_event(event));
         find_matches(client, request.query, is_match).await?
@@ -84,13 +82,6 @@ pub(crate) async fn read(
     Ok(response)
 }
 
-async fn read_page(client: &Client, query: HistoryQuery) -> Result<History, Problem> {
-    match client.call(Request::Query(framegate_broker::Query::History(query))).await? {
-        Reply::History(history) => Ok(history),
-        _ => Err(BrokerError::Stopping.into()),
-    }
-}
-
 /// Fills a page with matching events. A search from `latest` runs backwards, and any other forwards.
 async fn find_matches(
     client: &Client,
@@ -103,7 +94,7 @@ async fn find_matches(
     let mut found_bytes = 0;
     let mut searched = 0;
     let next = 'search: loop {
-        let History { mut events, next } = read_page(client, query.clone()).await?;
+        let History { mut events, next } = client.queries().history(query.clone()).await?;
         if is_backwards {
             events.reverse();
         }

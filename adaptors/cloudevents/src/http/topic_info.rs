@@ -6,9 +6,7 @@
 use framegate_adaptor_api::Client;
 use framegate_broker::internal::Action;
 use framegate_broker::limits::PRESENCE_USERS_MAX;
-use framegate_broker::{
-    BrokerError, Kind, MemberInfo, MemberState, Name, Presence, Principal, Reply, Request, UserPage,
-};
+use framegate_broker::{Kind, MemberInfo, MemberState, Name, Presence, Principal, UserPage};
 use serde_json::{Value, json};
 
 use super::problem::Problem;
@@ -40,8 +38,7 @@ impl PresenceRequest {
 /// Returns the subscriber count, the users and the consumer group members of a topic.
 pub(crate) async fn presence(client: &Client, request: &PresenceRequest) -> Result<Value, Problem> {
     let PresenceRequest { topic, after, limit } = request;
-    let reply = client.call(Request::Query(framegate_broker::Query::Presence(topic.clone()))).await?;
-    let Reply::Presence(mut presence) = reply else { return Err(BrokerError::Stopping.into()) };
+    let mut presence = client.queries().presence(topic).await?;
     hide_members(&mut presence, &client.principal, topic, &client.vhost);
     let users =
         client.broker.present_users(&client.principal, &client.vhost, topic, after.as_deref(), *limit);

@@ -8,7 +8,7 @@ use framegate_adaptor_api::{Client, Egress};
 use framegate_broker::internal::{DeadLetter, DeadLetterStore, EventRemoval};
 use framegate_broker::{
     BrokerError, ConsumerId, Envelope, FeedEvent, Fetch, GroupInfo, GroupStart, HistoryQuery, Lease, Member,
-    Name, Outcome, Query, Reply, Request, Settle,
+    Name, Outcome, Reply, Request, Settle,
 };
 use futures_util::future::try_join_all;
 use serde::Serialize;
@@ -32,10 +32,7 @@ pub(super) struct Counts {
 /// Returns the counts of all stores, by the name of their group. Problem reports show them, so this does not wait for
 /// the disk.
 pub(super) async fn count_all(client: &Client) -> Result<HashMap<Name, Counts>, BrokerError> {
-    let Reply::Groups(groups) = client.broker.admin().monitor(&client.vhost, Query::Groups(None)).await?
-    else {
-        return Err(BrokerError::Stopping);
-    };
+    let groups = client.broker.admin().monitor(&client.vhost).groups(None).await?;
     let mut stores = HashMap::<Name, Counts>::new();
     for group in groups.iter().filter(|group| DeadLetterStore::contains(&group.spec.topic)) {
         let counts = stores.entry(group.spec.name.clone()).or_default();
@@ -90,10 +87,9 @@ impl DeadLetters {
 
     /// Describes the group whose unsettled events are the dead letters, if there has ever been one.
     async fn describe(&self) -> Result<Option<Box<GroupInfo>>, BrokerError> {
-        let query = Query::Group { topic: self.topic.clone(), group: self.group.clone() };
-        match self.client.call(Request::Query(query)).await {
-            Ok(Reply::Group(group)) => Ok(Some(group)),
-            Ok(_) | Err(BrokerError::NotFound { .. }) => Ok(None),
+        match self.client.queries().group(&self.topic, &self.group).await {
+            Ok(group) => Ok(Some(group)),
+            Err(BrokerError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -108,9 +104,7 @@ impl DeadLetters {
     ) -> Result<Page<'_>, BrokerError> {
         let Some(group) = self.describe().await? else { return Ok(Page::default()) };
         let query = HistoryQuery { topic: self.topic.clone(), from, before: None, until_ms: None, max };
-        let Reply::History(history) = self.client.call(Request::Query(Query::History(query))).await? else {
-            return Err(BrokerError::Stopping);
-        };
+        let history = self.client.queries().history(query).await?;
         let events = history.events.iter().filter(|event| is_visible(event));
         Ok(Page {
             count: group.lag,

@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, Response, StatusCode, header};
 use axum::routing::any;
 use framegate_adaptor_api::{Client, HttpContext, LoginError, credentials_of};
-use framegate_broker::{GroupInfo, GroupStart, HistoryQuery, Name, Query, Reply, Request as BrokerRequest};
+use framegate_broker::{GroupInfo, GroupStart, HistoryQuery, Name};
 use serde_json::{Value, json};
 
 use super::request::QueryParams;
@@ -120,10 +120,7 @@ fn subscription_view(row: &Subscription) -> Value {
 
 async fn groups(admin: &Client, topic: Option<&str>) -> Result<Vec<GroupInfo>, HttpError> {
     let topic = topic.map(Name::topic).transpose()?;
-    match admin.call(BrokerRequest::Query(Query::Groups(topic))).await? {
-        Reply::Groups(groups) => Ok(groups),
-        _ => Ok(Vec::new()),
-    }
+    Ok(admin.queries().groups(topic).await?)
 }
 
 fn counts(counters: &Counters, groups: &[GroupInfo]) -> Value {
@@ -159,9 +156,9 @@ async fn browse(state: &HttpState, admin: &Client, params: &QueryParams) -> Http
     let topic = dead_letters(params)?;
     let from = GroupStart::Latest;
     let query = HistoryQuery { topic, from, before: None, until_ms: None, max };
-    let history = match admin.call(BrokerRequest::Query(Query::History(query))).await {
-        Ok(Reply::History(history)) => history,
-        Ok(_) | Err(framegate_broker::BrokerError::NotFound { .. }) => return Ok(ok(&json!([]))),
+    let history = match admin.queries().history(query).await {
+        Ok(history) => history,
+        Err(framegate_broker::BrokerError::NotFound { .. }) => return Ok(ok(&json!([]))),
         Err(error) => return Err(error.into()),
     };
 

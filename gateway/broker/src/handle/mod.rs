@@ -18,6 +18,7 @@ mod pending_call;
 mod policy;
 mod presence;
 mod problems;
+mod queries;
 mod retained;
 mod route;
 mod schema;
@@ -65,6 +66,7 @@ pub use kv::KvStore;
 pub use kv_replica::KvReplica;
 pub use memory::PublishCheck;
 pub use policy::Policies;
+pub use queries::Queries;
 #[cfg(test)]
 pub(crate) use route::route as route_request;
 pub use schema::Schemas;

@@ -17,7 +17,6 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::refusals::LimitRefusals;
 use crate::types::removal::MessageCounters;
-use crate::types::request::{Query, Reply};
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};
 
 impl<'a> Admin<'a> {
@@ -147,17 +146,6 @@ impl<'a> Admin<'a> {
     pub async fn has_messages(self, vhost: &Name) -> Result<bool, BrokerError> {
         let vhost = vhost.clone();
         self.broker.ask(|reply| Command::Monitor(MonitorRequest::HasMessages { vhost, reply })).await
-    }
-
-    /// Answers a query for a health check or a problem report. Unlike [`call`](crate::Broker::call), it does not wait for the
-    /// disk, so a crash can undo what it reports. Permissions are not checked.
-    ///
-    /// # Errors
-    /// `NotFound` if the vhost or the object does not exist.
-    pub async fn monitor(self, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {
-        self.broker.shared().served_vhosts.check(vhost)?;
-        let vhost = vhost.clone();
-        self.broker.ask(|reply| Command::Monitor(MonitorRequest::Query { vhost, query, reply })).await
     }
 
     /// Waits until a crash can no longer undo the statistics, policies or schemas that the caller has read. Returns at

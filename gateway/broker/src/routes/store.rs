@@ -19,7 +19,7 @@ use crate::types::definition::{BindTarget, BindingSpec, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::internal::ROUTE_BACKLOG_PREFIX;
 use crate::types::name::Name;
-use crate::types::request::{Define, Query, QueueInfo, Reply, Request};
+use crate::types::request::{Define, QueueInfo, Request};
 
 const NAMESPACE: &str = "routes";
 const RELAY_NAMESPACE: &str = "relays";
@@ -215,7 +215,7 @@ impl RouteStore {
     }
 
     pub(super) async fn unbind_backlog(&self, route: &StoredRoute) -> Result<(), BrokerError> {
-        self.call(Request::Define(Define::Unbind(route.binding()))).await.map(drop)
+        self.call(Request::Define(Define::Unbind(route.binding()))).await
     }
 
     pub(super) async fn is_drained(&self, route: &StoredRoute) -> Result<bool, BrokerError> {
@@ -224,17 +224,18 @@ impl RouteStore {
     }
 
     pub(super) async fn queue_info(&self, route: &StoredRoute) -> Result<Option<QueueInfo>, BrokerError> {
-        match self.call(Request::Query(Query::Queue(route.queue()))).await? {
-            Some(Reply::Queue(queue)) => Ok(Some(queue)),
-            _ => Ok(None),
+        let queries = self.broker.admin().queries(&self.principal, self.definitions.vhost());
+        match queries.queue(&route.queue()).await {
+            Err(BrokerError::NotFound { .. }) => Ok(None),
+            result => result.map(Some),
         }
     }
 
-    /// Makes a broker request. Returns `None` if the request's queue does not exist.
-    async fn call(&self, request: Request) -> Result<Option<Reply>, BrokerError> {
+    /// Makes a broker request. A missing queue is no error.
+    async fn call(&self, request: Request) -> Result<(), BrokerError> {
         match self.broker.call(&self.principal, self.definitions.vhost(), request).await {
-            Err(BrokerError::NotFound { .. }) => Ok(None),
-            result => result.map(Some),
+            Err(BrokerError::NotFound { .. }) => Ok(()),
+            result => result.map(drop),
         }
     }
 

@@ -28,7 +28,6 @@ use crate::shared::RouteLink;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::internal::{LOCAL_RELAY_QUEUE_PREFIX, REMOTE_RELAY_QUEUE_PREFIX};
 use crate::types::name::Name;
-use crate::types::request::{Query, Reply};
 use crate::types::route::Endpoint;
 
 pub(super) type Responder<T> = oneshot::Sender<Result<T, RouteError>>;
@@ -524,9 +523,9 @@ impl Supervisor {
         let Progress { forwarded, skipped, mut pending, .. } = progress;
         if stored.spec.source().is_own {
             // Problem reports list the routes, and must not wait for the disk.
-            pending = match self.broker.admin().monitor(&self.vhost, Query::Queue(stored.queue())).await {
-                Ok(Reply::Queue(queue)) => queue.ready + queue.unacked,
-                Ok(_) | Err(BrokerError::NotFound { .. }) => 0,
+            pending = match self.broker.admin().monitor(&self.vhost).queue(&stored.queue()).await {
+                Ok(queue) => queue.ready + queue.unacked,
+                Err(BrokerError::NotFound { .. }) => 0,
                 Err(error) => return Err(error.into()),
             };
         }

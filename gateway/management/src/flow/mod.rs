@@ -6,9 +6,7 @@ use std::collections::HashMap;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_broker::routes::{Endpoint, RouteInfo, Routes};
-use framegate_broker::{
-    AMQ_TOPIC, BindTarget, BindingInfo, ConsumerInfo, Name, Query, Reply, Statistics, TransferPath,
-};
+use framegate_broker::{AMQ_TOPIC, BindTarget, BindingInfo, ConsumerInfo, Name, Statistics, TransferPath};
 
 use self::graph::{Graph, Key};
 use crate::rates::{Object, PathRate, RateTable, Sample};
@@ -40,10 +38,7 @@ impl VhostAdmin {
         let consumers = shard.broker().admin().consumers(principal, Some(vhost)).await?;
         let sessions = self.session_totals().await?;
         let routes = shard.state().get::<Routes>().list(principal, vhost).await?;
-        let bindings = match self.query(Query::Bindings { exchange: None, queue: None }).await? {
-            Reply::Bindings(bindings) => bindings,
-            other => return Err(Error::unexpected(&other)),
-        };
+        let bindings = self.client().queries().bindings(None, None).await?;
 
         let mut builder = Builder { graph: Graph::default(), sample: &sample, vhost, groups: HashMap::new() };
         builder.add_objects(&statistics);

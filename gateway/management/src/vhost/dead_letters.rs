@@ -87,7 +87,7 @@ impl VhostAdmin {
 
     /// Returns whether a queue has default settings, and another one names it as its dead-letter queue.
     async fn is_plain_target(&self, name: &Name) -> bool {
-        let Ok(Reply::Queues(queues)) = self.query(Query::Queues).await else { return false };
+        let Ok(queues) = self.client.queries().queues().await else { return false };
         let is_source = |properties: &QueueProperties| {
             properties.dead_letter_exchange.as_deref() == Some("")
                 && properties.dead_letter_key.as_ref() == Some(name)

@@ -1,6 +1,6 @@
 //! Reads the last hour of a vhost and its objects.
 
-use framegate_broker::{Name, Query};
+use framegate_broker::{Name, Query, Request};
 
 use super::VhostAdmin;
 use crate::history::HistoryTable;
@@ -40,7 +40,7 @@ impl VhostAdmin {
     /// `lookup` fails if the object is missing or hidden.
     async fn object_history(&self, lookup: Query, object: &Object, since_ms: u64) -> Result<History, Error> {
         self.caller.require(Role::Monitor)?;
-        self.query(lookup).await?;
+        self.client.call(Request::Query(lookup)).await?;
         Ok(self.read_history(|table| table.of_object(object, since_ms)))
     }
 

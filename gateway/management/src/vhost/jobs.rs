@@ -116,7 +116,8 @@ impl VhostAdmin {
         self.logged(action, object, async move { admin.call_jobs(request).await.map(drop) }).await
     }
 
-    async fn call_jobs(&self, request: JobRequest) -> Result<JobReply, Error> {
+    /// Makes a job request with the user's permissions. It requires no role, and is not logged.
+    pub async fn call_jobs(&self, request: JobRequest) -> Result<JobReply, Error> {
         match self.client.call(Request::Job(Box::new(request))).await? {
             Reply::Job(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),

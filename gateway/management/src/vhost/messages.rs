@@ -6,7 +6,7 @@ use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use framegate_broker::{
     Browse, Browsed, ConsumerId, Delivery, Fetch, GroupStart, HistoryQuery, Lease, Moved, Name, Offset,
-    Outcome, Publish, Published, Query, Reply, Request, Seq, Settle, Token,
+    Outcome, Publish, Published, Reply, Request, Seq, Settle, Token,
 };
 use futures_util::future::join_all;
 
@@ -63,10 +63,7 @@ impl VhostAdmin {
         let from =
             after.map_or(GroupStart::Earliest, |after| GroupStart::Offset(Offset(after.0.saturating_add(1))));
         let query = HistoryQuery { topic: topic.clone(), from, before: None, until_ms: None, max };
-        let history = match self.query(Query::History(query)).await? {
-            Reply::History(history) => history,
-            other => return Err(Error::unexpected(&other)),
-        };
+        let history = self.client.queries().history(query).await?;
         let mut events = Vec::new();
         let mut bytes = 0;
         for event in &history.events {

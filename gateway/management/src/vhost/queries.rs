@@ -5,8 +5,7 @@ use std::collections::HashMap;
 use framegate_broker::internal::{Losses, Place};
 use framegate_broker::policy::{Policies, PolicyKind};
 use framegate_broker::{
-    Define, ExchangeInfo, GroupInfo, Name, Query, QueueInfo, QueueStats, Reply, Request, Statistics,
-    TopicStats,
+    Define, ExchangeInfo, GroupInfo, Name, QueueInfo, QueueStats, Reply, Request, Statistics, TopicStats,
 };
 
 use super::VhostAdmin;
@@ -16,10 +15,8 @@ use crate::{Binding, Error, Exchange, Group, PolicyEntry, Queue, Rates, Topic};
 impl VhostAdmin {
     /// Returns a queue.
     pub async fn queue(&self, name: &Name) -> Result<Queue, Error> {
-        match self.query(Query::Queue(name.clone())).await? {
-            Reply::Queue(info) => Ok(self.complete_queue(info).await),
-            other => Err(Error::unexpected(&other)),
-        }
+        let info = self.client.queries().queue(name).await?;
+        Ok(self.complete_queue(info).await)
     }
 
     /// Returns an exchange.
@@ -33,7 +30,7 @@ impl VhostAdmin {
     /// Returns a topic or stream.
     pub async fn topic(&self, name: &Name) -> Result<Topic, Error> {
         // The query fails if the topic is missing or hidden.
-        self.query(Query::Topic(name.clone())).await?;
+        self.client.queries().topic(name).await?;
         let topic = self.named_topics(std::slice::from_ref(name)).await?.pop();
         topic.ok_or_else(|| {
             Error::not_found(format!("topic '{name}' does not exist in vhost '{}'", self.name()))
@@ -42,28 +39,20 @@ impl VhostAdmin {
 
     /// Returns a consumer group.
     pub async fn group(&self, topic: &Name, name: &Name) -> Result<Group, Error> {
-        match self.query(Query::Group { topic: topic.clone(), group: name.clone() }).await? {
-            Reply::Group(info) => Ok(self.describe_groups(vec![*info]).await?.remove(0)),
-            other => Err(Error::unexpected(&other)),
-        }
+        let info = self.client.queries().group(topic, name).await?;
+        Ok(self.describe_groups(vec![*info]).await?.remove(0))
     }
 
     /// Lists the consumer groups of one topic, or of all.
     pub async fn groups(&self, topic: Option<Name>) -> Result<Vec<Group>, Error> {
-        match self.query(Query::Groups(topic)).await? {
-            Reply::Groups(groups) => self.describe_groups(groups).await,
-            other => Err(Error::unexpected(&other)),
-        }
+        let infos = self.client.queries().groups(topic).await?;
+        self.describe_groups(infos).await
     }
 
     /// Lists the bindings, optionally only those of one source exchange or destination queue.
     pub async fn bindings(&self, exchange: Option<Name>, queue: Option<Name>) -> Result<Vec<Binding>, Error> {
-        match self.query(Query::Bindings { exchange, queue }).await? {
-            Reply::Bindings(infos) => {
-                Ok(infos.into_iter().map(|info| Binding::new(self.name(), info)).collect())
-            }
-            other => Err(Error::unexpected(&other)),
-        }
+        let infos = self.client.queries().bindings(exchange, queue).await?;
+        Ok(infos.into_iter().map(|info| Binding::new(self.name(), info)).collect())
     }
 
     /// Returns a policy.
@@ -79,10 +68,7 @@ impl VhostAdmin {
     }
 
     pub(crate) async fn queues(&self) -> Result<Vec<Queue>, Error> {
-        let infos = match self.query(Query::Queues).await? {
-            Reply::Queues(infos) => infos,
-            other => return Err(Error::unexpected(&other)),
-        };
+        let infos = self.client.queries().queues().await?;
         let statistics = self.summary().await?;
         let by_name: HashMap<_, _> = statistics.queues.iter().map(|stats| (&stats.name, stats)).collect();
         let describe = |info: QueueInfo| {
@@ -93,10 +79,7 @@ impl VhostAdmin {
     }
 
     pub(crate) async fn exchanges(&self) -> Result<Vec<Exchange>, Error> {
-        let infos = match self.query(Query::Exchanges).await? {
-            Reply::Exchanges(infos) => infos,
-            other => return Err(Error::unexpected(&other)),
-        };
+        let infos = self.client.queries().exchanges().await?;
         let policies = self.policy_store();
         Ok(infos.into_iter().map(|info| self.describe_exchange(info, &policies)).collect())
     }
@@ -121,10 +104,6 @@ impl VhostAdmin {
     pub async fn once_durable<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         self.client.broker.admin().wait_until_durable().await?;
         result
-    }
-
-    pub(crate) async fn query(&self, query: Query) -> Result<Reply, Error> {
-        Ok(self.client.call(Request::Query(query)).await?)
     }
 
     /// Adds a queue's statistics. A queue that was deleted meanwhile has none.

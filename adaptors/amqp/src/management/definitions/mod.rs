@@ -16,9 +16,7 @@ mod ties;
 mod topology;
 
 use axum::http::StatusCode;
-use framegate_broker::{
-    BindingInfo, ExchangeInfo, Name, Principal, Query, QueueInfo, Reply, Request, TopicInfo,
-};
+use framegate_broker::{BindingInfo, ExchangeInfo, Name, Principal, QueueInfo, TopicInfo};
 use framegate_management::{Error, Management};
 
 pub(crate) use self::admin::ADMIN_PLUGIN;
@@ -61,18 +59,13 @@ struct Objects {
 
 impl Objects {
     async fn read(shard: &Management, vhost: &Name) -> Result<Self, Error> {
-        let mut objects = Self::default();
         let principal = unrestricted();
-        let bindings = Query::Bindings { exchange: None, queue: None };
-        for query in [Query::Exchanges, Query::Queues, Query::Topics, bindings] {
-            match shard.broker().call(&principal, vhost, Request::Query(query)).await? {
-                Reply::Exchanges(exchanges) => objects.exchanges = exchanges,
-                Reply::Queues(queues) => objects.queues = queues,
-                Reply::Topics(topics) => objects.topics = topics,
-                Reply::Bindings(bindings) => objects.bindings = bindings,
-                other => return Err(Error::unexpected(&other)),
-            }
-        }
-        Ok(objects)
+        let queries = shard.broker().admin().queries(&principal, vhost);
+        Ok(Self {
+            exchanges: queries.exchanges().await?,
+            queues: queries.queues().await?,
+            topics: queries.topics().await?,
+            bindings: queries.bindings(None, None).await?,
+        })
     }
 }
