@@ -97,6 +97,7 @@ pub mod store;
 pub mod task;
 #[cfg(any(test, feature = "compliance"))]
 pub mod testing;
+mod text;
 mod time;
 pub mod util;
 pub mod webhook;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::decode_text;
 use framegate_broker::{Name, Principal};
 use framegate_management::{AdminPlugin, Error, Management, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::config::{Config, decode_text};
+use crate::config::Config;
 use crate::exit::{Exit, FatalError};
 use crate::management::shards;
 use crate::node::Node;

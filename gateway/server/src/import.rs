@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use framegate_adaptor_api::host::{ConfigImport, Importer};
-use framegate_adaptor_api::internal::config_imports;
+use framegate_adaptor_api::internal::{config_imports, decode_text};
 use framegate_adaptor_api::{Adaptors, OpenImport, imports, protocols};
 use framegate_broker::{Follower, Name, Principal};
 
 use crate::auth::AuthSettings;
 use crate::cli::ImportArgs;
-use crate::config::{Backend, Config, Flags, decode_text, load_text};
+use crate::config::{Backend, Config, Flags, load_text};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::plan;
 use crate::node::hooks;

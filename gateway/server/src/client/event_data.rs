@@ -2,15 +2,16 @@
 
 use std::io::{BufRead, Cursor, Error, Read as _, Result};
 
+use framegate_adaptor_api::internal::decode_text;
 use serde::de::IgnoredAny;
 
 use super::input::INPUT_BYTES_MAX;
-use crate::config::decode_text;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Converts UTF-16 to UTF-8, and the line ends of a file that has only carriage returns to line feeds. Any other input
-/// stays a stream, so that each line can be published as it arrives.
+/// Converts UTF-16 to UTF-8. Any other input stays a stream, so that each line can be published as it arrives.
+///
+/// UTF-16 is read to its end, so that a damaged file publishes nothing.
 pub(super) fn decode_lines(mut input: impl BufRead) -> Result<impl BufRead> {
     let mut start = Vec::new();
     let mut limited = (&mut input).take(INPUT_BYTES_MAX + 1);
@@ -25,12 +26,9 @@ pub(super) fn decode_lines(mut input: impl BufRead) -> Result<impl BufRead> {
     if is_utf16 {
         start = decode_text(&start)?.into_bytes();
     }
-    let has_ended = !start.contains(&b'\n');
-    if has_ended {
-        start.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
-    }
     // A terminal would wait for more input after its end.
-    Ok(Cursor::new(start).chain(input.take(if has_ended { 0 } else { u64::MAX })))
+    let rest = input.take(if start.contains(&b'\n') { u64::MAX } else { 0 });
+    Ok(Cursor::new(start).chain(rest))
 }
 
 /// Removes the line end and a byte order mark, which concatenated files have on later lines too.
@@ -54,14 +52,13 @@ pub(super) fn looks_like_csv(line: &[u8]) -> bool {
 /// Describes why the data of one event is probably not what its sender meant. The text follows a subject such as
 /// "line 3".
 pub(super) fn mistake(data: &[u8]) -> Option<String> {
-    // UTF-16 without a byte order mark is often valid UTF-8, but contains zero bytes.
-    let Some(text) = str::from_utf8(data).ok().filter(|text| !text.contains('\0')).map(str::trim) else {
+    let Ok(text) = str::from_utf8(data).map(str::trim) else {
         return Some(
             "is not UTF-8 text; save the file as UTF-8, or pass --content-type for binary data".to_owned(),
         );
     };
     let error = serde_json::from_slice::<IgnoredAny>(data).err()?;
-    let lines = || text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+    let lines = || text.lines().filter(|line| !line.trim().is_empty());
     // A log line such as `[INFO] ready` also starts with a bracket.
     let is_array = text.strip_prefix('[').is_some_and(|rest| {
         error.is_eof() || rest.ends_with(']') || rest.trim_start().starts_with(['{', '[', '"'])

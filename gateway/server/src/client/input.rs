@@ -3,10 +3,11 @@
 use std::io::Read;
 use std::path::Path;
 
+use framegate_adaptor_api::internal::decode_text;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use crate::config::{Unit, decode_text};
+use crate::config::Unit;
 use crate::exit::FatalError;
 
 pub(super) const INPUT_BYTES_MAX: u64 = 256 * 1024 * 1024;

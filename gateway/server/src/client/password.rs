@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use console::Term;
+use framegate_adaptor_api::internal::{decode_text, read_text};
 use framegate_management::identity::PasswordHash;
 
 use super::print_line;
-use crate::config::{decode_text, read_text, secret_warning};
+use crate::config::secret_warning;
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 

@@ -8,6 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use framegate_adaptor_api::Warnings;
+use framegate_adaptor_api::internal::decode_text;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use ureq::RequestBuilder;
 use ureq::typestate::WithBody;
@@ -16,7 +17,6 @@ use super::api::segment;
 use super::event_data::{decode_lines, is_json, line_data, looks_like_csv, mistake};
 use super::input::{INPUT_BYTES_MAX, parse_pair};
 use super::{Api, VhostTarget, print_line};
-use crate::config::decode_text;
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 

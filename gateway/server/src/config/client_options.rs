@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use framegate_adaptor_api::internal::read_text;
 use serde::{Deserialize, Serialize, Serializer};
 use toml::{Table, Value};
 
 use super::error::ConfigError;
 use super::layers::Origins;
 use super::secrets::{MASK, check_secret_source, is_secret, read_secret};
-use super::text::read_text;
 
 const OPTIONS_MAX: usize = 256;
 const VALUE_BYTES_MAX: usize = 64 * 1024;

@@ -8,13 +8,13 @@
 
 use std::path::{Path, PathBuf};
 
+use framegate_adaptor_api::internal::read_text;
 use toml::{Table, Value};
 
 use super::backend::Backend;
 use super::deserialize::deserialize;
 use super::error::{ConfigError, Origin};
 use super::sections::Config;
-use super::text::read_text;
 use super::{client_options, engines, memory, mistakes, secrets, validate, variables, warnings};
 
 pub(super) const ENV_PREFIX: &str = "FRAMEGATE_";

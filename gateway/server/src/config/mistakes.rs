@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use framegate_adaptor_api::Warnings;
+use framegate_adaptor_api::internal::read_text;
 use framegate_broker::routes::Endpoint;
 use framegate_management::internal::check_tag;
 use toml::{Table, Value};
@@ -11,7 +12,6 @@ use super::error::ConfigError;
 use super::layers::Origins;
 use super::secrets::{MASK, is_secret};
 use super::sections::Config;
-use super::text::read_text;
 
 /// Checks the settings as they were written, before secrets are masked. Reads the files of secrets.
 pub(super) fn check_texts(settings: &Table, origins: &Origins) -> Result<(), ConfigError> {

@@ -3,10 +3,9 @@
 use std::io;
 use std::path::Path;
 
+use framegate_adaptor_api::internal::decode_text;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-
-use super::text::decode_text;
 
 const ENCRYPTED_KEY: &str =
     "is encrypted; remove the passphrase with `openssl pkey -in ENCRYPTED -out PLAIN`";

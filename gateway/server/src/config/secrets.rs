@@ -4,12 +4,12 @@
 
 use std::path::Path;
 
+use framegate_adaptor_api::internal::read_text;
 use framegate_broker::routes::RemoteUrl;
 use serde_json::Value;
 
 use super::error::ConfigError;
 use super::layers::Origins;
-use super::text::read_text;
 
 pub(super) const MASK: &str = "***";
 const SECRET_BYTES_MAX: usize = 4096;

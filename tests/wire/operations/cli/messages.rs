@@ -191,12 +191,7 @@ fn saved_files_give_the_same_events_or_a_warning() {
     {
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let utf16 = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(windows.encode_utf16().flat_map(bytes));
-        let files = [
-            utf16(u16::to_le_bytes),
-            utf16(u16::to_be_bytes),
-            windows.as_bytes().to_vec(),
-            text.replace('\n', "\r").into_bytes(),
-        ];
+        let files = [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), windows.as_bytes().to_vec()];
         for file in &files {
             let (code, receipts, warnings) = cli.stdin(file).run(&format!("pub t{count} {mode}"));
             assert_eq!((code, receipts.lines().count(), &*warnings), (Some(0), count, ""), "{file:?}");
@@ -204,7 +199,7 @@ fn saved_files_give_the_same_events_or_a_warning() {
         let events = read_events(&cli, &format!("t{count}"), "earliest", count * files.len());
         assert_eq!(column(&events, "data"), vec![json!({"a": "é"}); count * files.len()]);
     }
-    let mistakes: [(&str, &[u8], &str); 16] = [
+    let mistakes: [(&str, &[u8], &str); 17] = [
         ("--lines", b"id,note\r\n1,\"two\nlines\"\r\n", "line 1 looks like CSV"),
         ("--lines", b"Orders\nid\tnote\n", "line 2 looks like CSV"),
         ("--lines", br#""{""a"":1}""#, "line 1 looks like CSV"),
@@ -217,7 +212,8 @@ fn saved_files_give_the_same_events_or_a_warning() {
         ("--lines", b"// export\n{}\n", "line 1 starts with a code fence or a comment"),
         ("--lines", b"", "is empty"),
         ("-", b"", "is empty"),
-        ("-", b"{\0}\0", "not UTF-8"),
+        ("-", b"{\0}\0", "looks like JSON"),
+        ("--lines", b"{}\r{}\r", "line 1 looks like JSON"),
         ("-", b"[1,2,]", "looks like JSON"),
         ("-", b"```json\n{}\n```", "code fence"),
         ("{a:1}", b"", "looks like JSON"),

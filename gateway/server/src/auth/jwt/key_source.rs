@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use framegate_adaptor_api::internal::read_text;
 use framegate_adaptor_api::webhook::Sink;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -17,7 +18,7 @@ use serde_json::Value;
 use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Proxy};
 
-use crate::config::{ConfigError, JwtSection, Origins, read_text};
+use crate::config::{ConfigError, JwtSection, Origins};
 
 /// Covers both the discovery document and the key set.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);

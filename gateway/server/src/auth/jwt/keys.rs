@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use framegate_adaptor_api::internal::read_text;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::token::{Token, algorithm_named, key_id};
-use crate::config::{ConfigError, JwtKeySection, JwtSection, Origins, read_secret, read_text};
+use crate::config::{ConfigError, JwtKeySection, JwtSection, Origins, read_secret};
 
 /// The maximum number of configured keys, and of keys in a fetched set.
 pub(super) const KEYS_MAX: usize = 64;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use framegate_adaptor_api::internal::read_text;
 use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, now_ms};
 use framegate_management::internal::{LoginSize, Scopes};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, EncodingKey, Header};
@@ -12,7 +13,7 @@ use super::claims::Claims;
 use super::keys::{parse_algorithm, read_hmac_secret};
 use super::scopes;
 use crate::client::{RevokeArgs, print_line};
-use crate::config::{Flags, JwtKeySection, JwtSection, Origins, Unit, read_text};
+use crate::config::{Flags, JwtKeySection, JwtSection, Origins, Unit};
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 
