@@ -10,5 +10,5 @@ pub use crate::plugin::spelling::spell;
 pub use crate::plugin::table::{path_vhost, private_filter, retention_readers, start_task};
 pub use crate::remote::{BrokerUrl, RemoteServer};
 pub use crate::session::login_client::LoginClient;
-pub use crate::text::{decode_text, read_text};
+pub use crate::text::{BYTE_ORDER_MARK, decode_text, read_text, strip_byte_order_mark};
 pub use crate::webhook::client::http_client_with_tls;

@@ -3,6 +3,15 @@
 use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
+/// The byte order mark of UTF-8.
+pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Removes the byte order mark that may precede UTF-8 text, such as a JSON body (RFC 8259 8.1).
+#[must_use]
+pub fn strip_byte_order_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
+}
+
 /// Reads a UTF-8 file, or a UTF-16 file with a byte order mark. The mark is removed.
 ///
 /// # Errors

@@ -1,12 +1,11 @@
 //! Reads one packet per line, on a connection that starts with text. A valid length starts with a zero byte.
 
+use framegate_adaptor_api::internal::{BYTE_ORDER_MARK, strip_byte_order_mark};
 use framegate_adaptor_api::{PREFIX_BYTES, Packet};
 
 use crate::errors::{Code, Failure};
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::output::Framing;
-
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Selects the framing from a connection's first bytes, or returns `None` if it needs more of them.
 pub(crate) fn detect_framing(input: &[u8]) -> Option<Framing> {
@@ -52,7 +51,7 @@ impl LineReader {
         if input.is_empty() || (line.len() == input.len() && !self.has_input_ended) {
             return Ok(Packet::Partial { need: line.len() + 1 });
         }
-        let payload = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii();
+        let payload = strip_byte_order_mark(line).trim_ascii();
         Ok(Packet::Whole { payload, consumed: input.len().min(line.len() + 1) })
     }
 

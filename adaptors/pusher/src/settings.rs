@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::http::cors::check_origin;
+use framegate_adaptor_api::internal::read_text;
 use framegate_adaptor_api::simple::read_settings;
 use framegate_adaptor_api::webhook::Sink;
 use serde::{Deserialize, Deserializer};
@@ -109,9 +110,9 @@ impl AppSettings {
             return Err("secret: set either secret or secret_file".to_owned());
         }
         if let Some(path) = &self.secret_file {
-            let text = std::fs::read_to_string(path)
+            let text = read_text(path)
                 .map_err(|error| format!("secret_file = {path:?}: cannot be read: {error}"))?;
-            let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
+            let line = text.lines().next().filter(|line| !line.is_empty());
             self.secret =
                 line.ok_or_else(|| format!("secret_file = {path:?}: has an empty first line"))?.into();
         }

@@ -20,7 +20,8 @@ fn open_from(gateway: &Gateway, origin: &str) -> Option<Ws> {
 fn any_page_with_the_key_may_connect_and_reaches_only_its_app() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("secret");
-    std::fs::write(&file, "app-secret\n").expect("write");
+    let utf16 = Vec::from_iter("\u{feff}app-secret\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(&file, utf16).expect("write");
     let gateway = start(&format!("{SECOND_APP}secret_file = {file:?}\n"));
     let address = gateway.address("pusher");
     let mut page = open_from(&gateway, "https://shop.example").expect("a WebSocket");

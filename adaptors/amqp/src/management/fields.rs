@@ -1,5 +1,6 @@
 //! Reads the members of a JSON object, as leniently as RabbitMQ does. `null` counts as absent.
 
+use framegate_adaptor_api::internal::strip_byte_order_mark;
 use framegate_broker::Name;
 use serde_json::{Map, Value};
 
@@ -8,7 +9,7 @@ const VALUE_CHARS_MAX: usize = 80;
 
 /// Parses a request body that holds an object. An empty body is an empty object.
 pub(super) fn parse_object(body: &[u8]) -> Result<Value, String> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = strip_byte_order_mark(body);
     if body.trim_ascii().is_empty() {
         return Ok(Value::Object(Map::new()));
     }

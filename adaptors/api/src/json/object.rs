@@ -6,13 +6,15 @@ use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
 use serde_json::value::RawValue;
 
+use crate::text::strip_byte_order_mark;
+
 /// Deserializes a struct from a JSON object only, whereas serde also accepts an array of its fields. Nested structs are
 /// not restricted to objects.
 ///
 /// # Errors
 /// Fails if `text` is not a JSON object or does not match `T`.
 pub fn read_object<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, serde_json::Error> {
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii_start();
+    let text = strip_byte_order_mark(text).trim_ascii_start();
     if text.first() != Some(&b'{') {
         if !text.is_empty() {
             serde_json::from_slice::<IgnoredAny>(text)?;

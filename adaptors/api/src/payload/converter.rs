@@ -11,10 +11,11 @@ use framegate_frame::names::DATACONTENTTYPE;
 
 use super::accept::Accept;
 use super::cache::{Conversion, ConversionCache};
-use super::json::{is_untyped, lossless_json, prefer_json, strip_byte_order_mark};
+use super::json::{is_untyped, lossless_json, prefer_json};
 use super::media::{MSGPACK, MediaClass, compression, essence};
 use super::structured::{EventFormat, has_event_type, is_structured};
 use crate::msgpack::{self, Raw};
+use crate::text::strip_byte_order_mark;
 use crate::{Egress, FrameAdaptor};
 
 /// Maximum data size of a structured event. Such an event includes per-queue attributes, so its consumers

@@ -9,8 +9,8 @@ use serde_json::value::RawValue;
 use super::cache::{LIMITS, SHARED_BYTES_MIN};
 use super::media::{BINARY, FORM, JSON, MediaClass, TEXT, compression, essence};
 use crate::msgpack::{self, Item, JSON_EXPANSION_MAX, Raw};
+use crate::text::{BYTE_ORDER_MARK, strip_byte_order_mark};
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The JSON that MessagePack of any size may become. Empty binary values grow 14-fold, so a long list of them stays as it is.
 const UNSCALED_BYTES_MAX: usize = 4 << 20;
 
@@ -41,10 +41,6 @@ fn with_data(frame: &Frame, data: Cow<'_, [u8]>, changes: &[(&str, Option<&str>)
 /// Returns whether a media type is empty or curl's default, and so says nothing about the data.
 pub(super) fn is_untyped(media_type: &str) -> bool {
     media_type.is_empty() || essence(media_type).eq_ignore_ascii_case(FORM)
-}
-
-pub(super) fn strip_byte_order_mark(data: &[u8]) -> &[u8] {
-    data.strip_prefix(BYTE_ORDER_MARK).unwrap_or(data)
 }
 
 /// Returns the new media type and data, if either changes.

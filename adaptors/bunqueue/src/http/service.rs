@@ -11,6 +11,7 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
 use framegate_adaptor_api::http::{LongPoll, Query, begin_removal, extend_timeout, origin};
+use framegate_adaptor_api::internal::strip_byte_order_mark;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, nearest_name, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
@@ -268,7 +269,7 @@ impl HttpService {
             };
             (status, error.to_string())
         })?;
-        let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+        let json = strip_byte_order_mark(&bytes);
         if !route.needs_body && json.trim_ascii().is_empty() {
             return Ok(BytesMut::new());
         }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
-use framegate_adaptor_api::internal::LoginClient;
+use framegate_adaptor_api::internal::{LoginClient, strip_byte_order_mark};
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret, close_code};
 use framegate_broker::{
@@ -189,7 +189,7 @@ impl WsSession {
 
     /// Transcodes the message directly to MessagePack, because a JSON tree can be many times its size.
     async fn on_message(&mut self, json: &[u8], out: &mut Outbound) {
-        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let json = strip_byte_order_mark(json);
         let mut packed = BytesMut::with_capacity(json.len());
         if !from_json(json, &mut packed) {
             return put_error(&ReqId::default(), "Invalid JSON", out);

@@ -9,6 +9,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use framegate_adaptor_api::internal::strip_byte_order_mark;
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
 use framegate_adaptor_api::payload::MediaClass;
 use framegate_adaptor_api::read_array;
@@ -33,8 +34,7 @@ pub(crate) fn read_event(text: &Bytes) -> Result<Event, EventError> {
 
 /// Parses one event, skipping a byte order mark.
 pub(crate) fn read_event_as(text: &Bytes, form: Form) -> Result<Event, EventError> {
-    let start = bom_len(text);
-    let members = parse_members(&text[start..], "")?;
+    let members = parse_members(strip_byte_order_mark(text), "")?;
     from_members(text, members, form, "")
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn read_batch(
     text: &Bytes,
     events_max: usize,
 ) -> Result<Vec<Result<Event, EventError>>, BatchError> {
-    let json = &text[bom_len(text)..];
+    let json = strip_byte_order_mark(text);
     let (elements, count) =
         read_array(json, events_max).map_err(|error| parse_error(&error, json, "", &ARRAY))?;
     if count > events_max {
@@ -66,10 +66,6 @@ pub(crate) enum BatchError {
     Text(#[from] EventError),
     #[error("batch of {events} events exceeds the limit of {max}")]
     TooMany { events: usize, max: usize },
-}
-
-fn bom_len(text: &[u8]) -> usize {
-    if text.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 }
 }
 
 /// The JSON type that a text must have.

@@ -3,6 +3,7 @@
 pub(crate) mod keywords;
 mod unions;
 
+use framegate_adaptor_api::internal::strip_byte_order_mark;
 use framegate_adaptor_api::json_tree_bytes;
 use framegate_adaptor_api::msgpack::{self, Raw};
 use framegate_adaptor_api::payload::{MediaClass, is_structured};
@@ -115,8 +116,7 @@ fn read(frame: &Frame) -> Result<Value, String> {
         let text = Raw::parse(data).and_then(|raw| msgpack::to_json_lossy(raw, CONVERTED_BYTES_MAX));
         return parse(text.ok_or_else(not_json)?.as_bytes());
     }
-    let without_byte_order_mark = data.strip_prefix("\u{feff}".as_bytes()).unwrap_or(data);
-    let mut value = parse(without_byte_order_mark)?;
+    let mut value = parse(strip_byte_order_mark(data))?;
     // Of a structured CloudEvent in another protocol's message, the data counts, as it does over HTTP.
     let is_event = is_structured(frame) && value.get(SPECVERSION).is_some();
     if is_event { value.get_mut("data").map(Value::take).ok_or_else(not_json) } else { Ok(value) }

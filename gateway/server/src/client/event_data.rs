@@ -2,12 +2,10 @@
 
 use std::io::{BufRead, Cursor, Error, Read as _, Result};
 
-use framegate_adaptor_api::internal::decode_text;
+use framegate_adaptor_api::internal::{decode_text, strip_byte_order_mark};
 use serde::de::IgnoredAny;
 
 use super::input::INPUT_BYTES_MAX;
-
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Converts UTF-16 to UTF-8. Any other input stays a stream, so that each line can be published as it arrives.
 ///
@@ -33,7 +31,7 @@ pub(super) fn decode_lines(mut input: impl BufRead) -> Result<impl BufRead> {
 
 /// Removes the line end and a byte order mark, which concatenated files have on later lines too.
 pub(super) fn line_data(line: &[u8]) -> &[u8] {
-    let data = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+    let data = strip_byte_order_mark(line);
     let data = data.strip_suffix(b"\n").unwrap_or(data);
     data.strip_suffix(b"\r").unwrap_or(data)
 }

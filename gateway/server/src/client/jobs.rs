@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use clap::{Args, Subcommand};
+use framegate_adaptor_api::internal::strip_byte_order_mark;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -148,7 +149,7 @@ impl NewJob {
         }));
         let data = match self.data.as_str() {
             "-" => read_json(Path::new("-"))?,
-            data => serde_json::from_str(data.trim_start_matches('\u{feff}')).map_err(|error| {
+            data => serde_json::from_slice(strip_byte_order_mark(data.as_bytes())).map_err(|error| {
                 FatalError::usage(format!("invalid data {data:?}: expected JSON: {error}"))
             })?,
         };

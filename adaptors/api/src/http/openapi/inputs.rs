@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::Document;
 use super::shape::{Fault, Shape};
 use crate::nearest_name;
+use crate::text::strip_byte_order_mark;
 
 /// Every route takes these. Clients add them to each request, also where the vhost only selects the shard.
 const COMMON: [&str; 2] = ["access_token", "vhost"];
@@ -141,7 +142,7 @@ impl Inputs {
     /// A message for the client, if a member is unknown or repeated, or if the operation takes no body and
     /// `body` is more than `{}` or `null`.
     pub fn check_body(&self, body: &[u8]) -> Result<(), String> {
-        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        let body = strip_byte_order_mark(body);
         match self.body.as_ref().unwrap_or(&Shape::EMPTY).find_fault(body) {
             Some(Fault::Repeated { path, name }) => Err(format!("member '{path}{name}' is repeated")),
             Some(Fault::Unknown { path, name, known }) => {

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-const BOM: &[u8] = "\u{feff}".as_bytes();
+use crate::text::strip_byte_order_mark;
 
 /// A complete event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Parser {
     fn end_line(&mut self) -> Option<ParsedEvent> {
         let mut line = self.line.as_slice();
         if mem::take(&mut self.is_first_line) {
-            line = line.strip_prefix(BOM).unwrap_or(line);
+            line = strip_byte_order_mark(line);
         }
         if line.is_empty() {
             return self.end_event();
