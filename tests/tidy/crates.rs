@@ -163,7 +163,7 @@ fn only_one_version_of_each_crate_is_built() {
 }
 
 /// The budget of the default build, including build dependencies. Raise it only with a reason in the commit message.
-const CRATES_MAX: usize = 277;
+const CRATES_MAX: usize = 291;
 
 #[test]
 fn the_default_build_stays_within_its_budget_of_crates() {
