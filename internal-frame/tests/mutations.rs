@@ -33,7 +33,7 @@ fn every_truncation_of_a_frame_is_an_error() {
             truncations += 1;
         }
     }
-    println!("{truncations} truncations refused");
+    assert!(truncations > 0);
 }
 
 /// Tries every value at every offset. In vectors over 1 KiB, all but the first and last 64 bytes get only the
@@ -73,7 +73,7 @@ fn every_single_byte_mutation_gives_a_frame_or_an_error() {
 #[test]
 fn corpus_keeps_all_invariants() {
     let frames = corpus().iter().filter(|bytes| fuzz_parse(bytes)).count();
-    println!("{frames} frames under the gateway's limits");
+    assert!((1..corpus().len()).contains(&frames), "{frames} frames are within the gateway's limits");
 }
 
 /// Applies one to three random edits to a vector, usually a valid one. Set `FUZZ_SEED` to choose the seed.

@@ -1,5 +1,7 @@
 //! Property tests for frames built from arbitrary fields.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use framegate_frame::{
     Event, Extensions, Flags, Frame, FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private,
@@ -116,12 +118,20 @@ proptest! {
         prop_assert_eq!(read.data, &data);
         prop_assert!(read.extensions.eq(event.extensions.clone()));
     }
+}
 
-    #[test]
-    fn random_input_never_panics(bytes in vec(any::<u8>(), 0..200), kind in 0u8..5, count in 0u16..9, data in 0u32..50) {
-        let header = [&[0xEF, 1, kind, 0, 0, 0, 0, 0][..], &count.to_be_bytes(), &data.to_be_bytes()].concat();
+#[test]
+fn random_input_never_panics() {
+    let accepted = Cell::new(0);
+    let config = ProptestConfig { cases: 1024, ..config() };
+    proptest!(config, |(bytes in vec(any::<u8>(), 0..200), kind in 0u8..5, count in 0u16..9, data in 0u32..50)| {
+        // The second length is right if there are no attributes, as in one case of nine.
+        for data in [data, bytes.len() as u32] {
+            let input = [&[0xEF, 1, kind, 0, 0, 0, 0, 0][..], &count.to_be_bytes(), &data.to_be_bytes(), &bytes].concat();
+            accepted.set(accepted.get() + u32::from(framegate_frame::fuzz_parse(&input)));
+        }
         framegate_frame::fuzz_parse(&bytes);
-        framegate_frame::fuzz_parse(&[header, bytes.clone()].concat());
         let _ = Frame::parse(Bytes::from(bytes), &Limits::EVENTMESH.public());
-    }
+    });
+    assert!(accepted.get() > 0);
 }

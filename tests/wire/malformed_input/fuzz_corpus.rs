@@ -10,13 +10,16 @@ use std::path::Path;
 /// Runs each input of a target's corpus. It must be accepted, or rejected if its name is `invalid-*`.
 fn replay(target: &str, run: fn(&[u8]) -> bool) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target);
+    let mut has_valid_input = false;
     for entry in fs::read_dir(dir).expect("list corpus") {
         let entry = entry.expect("read directory entry");
         let name = entry.file_name().to_string_lossy().into_owned();
         println!("replaying {name}");
         let accepted = run(&fs::read(entry.path()).expect("read input"));
         assert_eq!(accepted, !name.starts_with("invalid-"), "{target}/{name}");
+        has_valid_input |= accepted;
     }
+    assert!(has_valid_input, "the corpus of {target} has no valid input");
 }
 
 #[test]

@@ -113,6 +113,8 @@ fn truncated_payloads_are_rejected() {
 fn corrupted_frames_are_rejected_or_round_trip() {
     let mut random = Random::new(11);
     let vectors = vectors();
+    let mut methods = 0;
+    let mut headers = 0;
     for round in 0..20_000 {
         let (name, frame) = &vectors[round % vectors.len()];
         let mut frame = frame.clone();
@@ -131,6 +133,7 @@ fn corrupted_frames_are_rejected_or_round_trip() {
                     let mut out = BytesMut::new();
                     method.encode(&mut out);
                     assert_eq!(Method::decode(&out), Ok(method), "{name}");
+                    methods += 1;
                 }
             }
             FrameType::Header => {
@@ -142,10 +145,12 @@ fn corrupted_frames_are_rejected_or_round_trip() {
                 properties.put(&mut out);
                 assert_eq!(Properties::parse(&out), Ok(properties), "{name}");
                 assert!(properties.headers.iter().all(|table| copy_table(table) == table.as_bytes()));
+                headers += 1;
             }
             _ => {}
         }
     }
+    assert!(methods > 100 && headers > 10, "{methods} methods and {headers} headers were read");
 }
 
 #[test]

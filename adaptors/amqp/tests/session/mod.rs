@@ -551,8 +551,10 @@ fn shutdown_waits_longer_after_a_no_ack_delivery() {
 fn valid_frames_in_any_order_never_panic() {
     let frames: Vec<Vec<u8>> = captured().concat();
     let mut random = Random::new(23);
+    let mut requests = 0;
     for _ in 0..300 {
         let mut script = opened();
+        script.requests.clear();
         for step in 0..60 {
             let mut input = frames[random.below(frames.len())].clone();
             if random.below(20) == 0 {
@@ -571,7 +573,9 @@ fn valid_frames_in_any_order_never_panic() {
             }
         }
         assert!(!script.asked_before_login);
+        requests += script.requests.len();
     }
+    assert!(requests > 30, "only {requests} requests reached the broker");
 }
 
 #[test]

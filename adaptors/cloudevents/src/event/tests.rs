@@ -253,6 +253,8 @@ fn mutated_input_never_panics() {
         "é",
         "null",
     ];
+    let mut events = 0;
+    let mut batches = 0;
     for round in 0..40_000 {
         let mut bytes = seed.clone().into_bytes();
         for _ in 0..=(next() % 4) {
@@ -274,9 +276,13 @@ fn mutated_input_never_panics() {
         if let Ok(event) = read_event(&bytes) {
             let encoded = encode(&to_frame(&event, &EVENT_LIMITS).unwrap());
             assert!(read_event(&Bytes::from(encoded)).is_ok(), "round {round}: {bytes:?}");
+            events += 1;
         }
-        let _ = read_batch(&bytes, 10);
+        for batch in [Bytes::from([&b"["[..], &bytes[..], &b"]"[..]].concat()), bytes] {
+            batches += usize::from(read_batch(&batch, 10).is_ok());
+        }
     }
+    assert!(events > 100 && batches > 100, "{events} events and {batches} batches were read");
 }
 
 #[test]

@@ -349,6 +349,7 @@ fn truncated_or_mutated_input_never_panics() {
             assert!(read_all(&bytes[..cut]).is_err(), "a truncated record must be rejected");
         }
     }
+    let mut accepted = 0;
     for _ in 0..20_000 {
         let mut bytes = encoded[next(encoded.len())].clone();
         for _ in 0..=next(3) {
@@ -359,6 +360,7 @@ fn truncated_or_mutated_input_never_panics() {
                 _ => bytes.insert(at, 0xff),
             }
         }
-        let _ = read_all(&bytes);
+        accepted += usize::from(read_all(&bytes).is_ok());
     }
+    assert!((100..20_000).contains(&accepted), "{accepted} were accepted");
 }

@@ -67,6 +67,8 @@ fn timestamp(ms: u64) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -186,13 +188,19 @@ mod tests {
         assert!(Pattern::parse("* * * * *", None, false).is_ok(), "the time zone is optional");
     }
 
-    proptest! {
-        #[test]
-        fn parsing_never_panics(text in "[0-9*,/LW#A-Za-z @-]{0,40}", zone in "[A-Za-z/_+0-9-]{0,20}") {
+    #[test]
+    fn parsing_never_panics() {
+        // The last alternative always parses.
+        let texts = "[0-9*,/LW#A-Za-z @-]{0,40}|[1-6*]( [1-6*]){4}";
+        let accepted = Cell::new(0);
+        proptest!(ProptestConfig::with_cases(512), |(text in texts, zone in "[A-Za-z/_+0-9-]{0,20}")| {
             let _ = Pattern::parse(&text, Some(&zone), false);
-            let _ = Pattern::parse(&text, None, false);
-        }
+            accepted.set(accepted.get() + u32::from(Pattern::parse(&text, None, false).is_ok()));
+        });
+        assert!(accepted.get() > 0);
+    }
 
+    proptest! {
         #[test]
         fn next_returns_the_earliest_later_occurrence(
             minute in 0..60_u64, step in 1..24_u64, after in 0..4_000_000_000_u64,

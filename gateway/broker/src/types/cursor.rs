@@ -111,6 +111,8 @@ fn parse(text: &str) -> Result<Cursor, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -165,12 +167,19 @@ mod tests {
             let cursor = Cursor { generation: Generation(generation), position: Lsn(position) };
             prop_assert_eq!(cursor.to_string().parse::<Cursor>().unwrap(), cursor);
         }
+    }
 
-        #[test]
-        fn parsing_never_panics_and_accepted_input_round_trips(text in "[0-9a-zA-Z.:,+ -]{0,30}|\\PC{0,30}") {
+    #[test]
+    fn parsing_never_panics_and_accepted_input_round_trips() {
+        // The last alternative parses unless a number is too large.
+        let texts = "[0-9a-zA-Z.:,+ -]{0,30}|\\PC{0,30}|[0-9a-z]{1,14}\\.0:[0-9a-z]{1,14}";
+        let accepted = Cell::new(0);
+        proptest!(ProptestConfig::with_cases(512), |(text in texts)| {
             if let Ok(cursor) = text.parse::<Cursor>() {
                 prop_assert_eq!(cursor.to_string().parse::<Cursor>().unwrap(), cursor);
+                accepted.set(accepted.get() + 1);
             }
-        }
+        });
+        assert!(accepted.get() > 0);
     }
 }

@@ -1,5 +1,6 @@
 //! Unit tests of CESQL. `tests/interop/cesql/external` runs the specification's conformance tests.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -233,21 +234,31 @@ fn only_true_without_error_passes() {
     assert!(!passes("count") && !passes("'true'") && !passes("NOT 10") && !passes("missing = 1"));
 }
 
-proptest! {
-    #[test]
-    fn arbitrary_input_never_panics(text in "[ ()0-9a-cA-E'\"\\\\%_+*/<>=!,-]{0,40}|.{0,40}") {
+/// Evaluates those of `cases` texts that parse, and returns their number.
+fn evaluate_random(cases: u32, texts: impl Strategy<Value = String>) -> u32 {
+    let parsed = Cell::new(0);
+    proptest!(ProptestConfig::with_cases(cases), |(text in texts)| {
         if let Ok(expression) = Expression::parse(&text) {
             let _ = expression.evaluate(&event());
+            parsed.set(parsed.get() + 1);
         }
-    }
+    });
+    parsed.get()
+}
 
-    #[test]
-    fn arbitrary_token_sequences_never_panic(tokens in prop::collection::vec(prop::sample::select(vec![
-        "AND", "OR", "XOR", "NOT", "LIKE", "IN", "EXISTS", "TRUE", "id", "count", "5", "'a%'", "(", ")", ",", "-", "+",
-        "*", "/", "%", "=", "<>", "<", "ABS", "CONCAT", "SUBSTRING",
-    ]), 0..25)) {
-        if let Ok(expression) = Expression::parse(&tokens.join(" ")) {
-            let _ = expression.evaluate(&event());
-        }
-    }
+#[test]
+fn arbitrary_input_never_panics() {
+    // The last alternative always parses.
+    let texts = "[ ()0-9a-cA-E'\"\\\\%_+*/<>=!,-]{0,40}|.{0,40}|[0-9a-c]( [+*/%-] [0-9a-c]){0,5}";
+    assert!(evaluate_random(512, texts) > 0);
+}
+
+#[test]
+fn arbitrary_token_sequences_never_panic() {
+    let tokens =
+        "AND OR XOR NOT LIKE IN EXISTS TRUE id count 5 'a%' ( ) , - + * / % = <> < ABS CONCAT SUBSTRING";
+    let token = prop::sample::select(Vec::from_iter(tokens.split(' ')));
+    let texts = prop::collection::vec(token, 0..25).prop_map(|tokens| tokens.join(" "));
+    // About one sequence in a hundred parses.
+    assert!(evaluate_random(4096, texts) > 0);
 }

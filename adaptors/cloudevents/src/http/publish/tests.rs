@@ -270,6 +270,7 @@ fn random_headers_never_panic() {
     let mut rng = SmallRng::seed_from_u64(0xDEAD_BEEF_CAFE_F00D);
     let mut next = || rng.next_u64();
     let codec = Codec::for_tests();
+    let mut accepted = 0;
     for _ in 0..20_000 {
         let mut headers = map(&REQUIRED_HEADERS);
         let value: Vec<u8> = (0..next() % 12)
@@ -296,6 +297,7 @@ fn random_headers_never_panic() {
             now_ms: 0,
             settings: &settings,
         };
-        let _ = read(&context, Mode::Binary, Bytes::new());
+        accepted += usize::from(read(&context, Mode::Binary, Bytes::new()).is_ok());
     }
+    assert!((1000..20_000).contains(&accepted), "{accepted} were accepted");
 }

@@ -227,6 +227,7 @@ fn random_messages_never_break_a_session() {
         r#"{"op":"ack","id":1,"sub":"s","ackIds":["a1","b","a99999999999999999999"]}"#,
         r#"{"op":"extend","id":"x","sub":"s","ackIds":["a1"],"by":18446744073709551615}"#,
     ];
+    let mut publishes = 0;
     for _ in 0..5000 {
         let mut client = Harness::ready();
         for _ in 0..3 {
@@ -238,5 +239,7 @@ fn random_messages_never_break_a_session() {
             client.session.read(&bytes, &mut client.out).unwrap();
         }
         client.messages();
+        publishes += client.out.requests.len();
     }
+    assert!(publishes > 500, "only {publishes} publishes reached the broker");
 }
