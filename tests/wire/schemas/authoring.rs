@@ -21,7 +21,7 @@ fn formats_are_checked_unless_turned_off_which_survives_a_restart_and_an_export(
     let local_time = json!({"at": "09:30:00"});
     assert_eq!(set(&gateway, &schema)["check_formats"], true);
     assert_refused(publish(&gateway, &local_time), "set the schema's check_formats to false");
-    // Release 0.1.3 refuses to import the member.
+    // An export omits the default.
     assert_eq!(gateway.admin().get("/definitions")["framegate_schemas"][0].get("check_formats"), None);
 
     let mut body = json!({"pattern": "notes", "schema": schema, "check_formats": false});

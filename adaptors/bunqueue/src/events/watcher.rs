@@ -23,8 +23,7 @@ use crate::limits::{
 };
 use crate::shutdown::stopped;
 
-/// The task's principal and connection name. "news" is the former name of this `events` module. The value is
-/// unchanged since 0.1.0, and operators see it in the list of connections.
+/// The task's principal and connection name. Operators see it in the list of connections.
 const NAME: &str = "bunqueue-news";
 
 struct Watcher<'a> {

@@ -82,7 +82,7 @@ impl State {
 #[derive(Default)]
 pub(crate) struct Membership {
     state: Mutex<State>,
-    /// Set while the owner is of an earlier release, and must run the sessions itself.
+    /// Set while the owner has no Pusher listener, as during a rolling update that adds or removes it.
     is_declined: AtomicBool,
 }
 

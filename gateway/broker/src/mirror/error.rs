@@ -55,7 +55,7 @@ pub(super) fn encode(error: &BrokerError) -> Vec<u8> {
         E::Job(_) => json("not_supported", &["a job request through another gateway"], &[]),
         E::TooLarge { bytes, max } => json("too_large", &[], &[*bytes, *max]),
         E::Invalid { what, value, reason } => json("invalid", &[what, value, reason], &[]),
-        // Release 0.1.3 reads this error only as an `invalid` with five texts.
+        // Release 0.1.4 reads this error only as an `invalid` with five texts.
         E::SchemaViolation { schema, pointer, reason } => {
             json("invalid", &["payload at", pointer, "does not match its schema", schema, reason], &[])
         }

@@ -141,7 +141,7 @@ impl Schema {
     }
 
     /// Returns an object with `name`, `pattern`, `apply_to`, `mode` and `schema`. It has `check_formats` only if
-    /// that is `false`, because release 0.1.3 refuses to import a schema with this member.
+    /// that is `false`.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut members = json!({

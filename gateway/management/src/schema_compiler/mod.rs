@@ -34,7 +34,7 @@ const NO_ALTERNATIVE: &str = "value does not match the alternatives that the sch
 pub const SCHEMA_COMPILER: SchemaCompiler = SchemaCompiler { compile, read };
 
 /// Generators such as TypeBox write an older draft without naming it. The draft that fits is written into the document,
-/// so that every reader of the stored schema, including release 0.1.3, interprets it in the same way.
+/// so that every reader of the stored schema interprets it in the same way.
 fn compile(document: &mut Value, check_formats: bool) -> Result<Validator, String> {
     let outcome = build(document, check_formats);
     if outcome.is_err() && document.is_object() && document.get("$schema").is_none() {
@@ -67,7 +67,7 @@ fn build(document: &Value, check_formats: bool) -> Result<Validator, String> {
         built = options.build(document);
     }
     // The option also covers the formats in the schema itself, such as that of `$id`. Those are always checked first,
-    // because release 0.1.3 does not start with a stored schema that fails them.
+    // because `check_formats` concerns only payloads.
     if !check_formats && built.is_ok() {
         options = options.should_validate_formats(false);
         built = options.build(document);

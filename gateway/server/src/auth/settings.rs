@@ -77,7 +77,7 @@ impl AuthSettings {
             // A separate entry keeps the digest of the accounts without scopes equal to that of release 0.1.4.
             users.extend((!user.scopes.is_empty()).then(|| json!([user.name, user.scopes])));
             if let Some(rules) = &user.topic_rules {
-                // A separate entry keeps the digest of other users equal to that of release 0.1.3.
+                // A separate entry keeps the digest of other users equal to that of release 0.1.4.
                 users.push(json!([user.name, rules, auth.topic_rules]));
                 let key = format!("{}.topic_rules", entry.path);
                 let own = parse_rules(rules, &key, origins)?;
@@ -117,7 +117,7 @@ impl AuthSettings {
         let service =
             auth.http.as_ref().map(|section| LoginService::load(section, &auth.anonymous_read, origins));
         let service = service.transpose()?;
-        // Without a service, the digest stays equal to that of release 0.1.3.
+        // Without a service, the digest stays equal to that of release 0.1.4.
         let issuers = jwt.iter().map(JwtSettings::describe).chain(service.iter().map(LoginService::describe));
         let digests = [
             ("auth.users", digest(users)),

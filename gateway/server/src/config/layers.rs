@@ -154,7 +154,7 @@ fn merge(
         config.limits.snapshot_log_bytes = JETSTREAM_SNAPSHOT_LOG_BYTES;
     }
     memory::fit_budgets(&mut config, has_limit);
-    // Earlier releases had only `head_timeout_ms`, which some configurations raise to keep idle connections open.
+    // A configuration may raise only `head_timeout_ms` to keep idle connections open.
     if table.get("http").and_then(|http| http.get("idle_timeout_ms")).is_none() {
         config.http.idle_timeout_ms = config.http.idle_timeout_ms.max(config.http.head_timeout_ms);
     }

@@ -209,7 +209,7 @@ fn describe_listener(listener: &ListenerPlan) -> Value {
     let tls = listener.tls.as_ref().map(|tls| (tls.client_authority_file.is_some(), tls.client_name));
     let mounts: Vec<_> = listener.mounts().iter().map(|http| http.mount.name).collect();
     let description = json!([listener.name, listener.kind_name, listener.vhost.as_str(), mounts, tls]);
-    // Without the setting, the digest must equal that of release 0.1.3.
+    // Without the setting, the digest must equal that of release 0.1.4.
     match &listener.anonymous_user {
         Some(user) => json!([description, user, listener.ignores_wrong_credentials]),
         None => description,

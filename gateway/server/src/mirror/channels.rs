@@ -29,7 +29,7 @@ pub(crate) enum Kind {
     Clients,
     /// HTTP publishes and the other requests of WebSockets, with their replies and deliveries.
     Requests,
-    /// The state that a protocol's sessions share. An owner of an earlier release may lack it.
+    /// The state that a protocol's sessions share. An owner without the protocol's listener lacks it.
     Protocol(&'static MirrorChannel),
 }
 

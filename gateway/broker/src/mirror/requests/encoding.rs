@@ -330,7 +330,7 @@ impl Field for PublishResult {
     }
 }
 
-/// The reports of settlements follow the last call, each after its call's index. Release 0.1.3 ignores them.
+/// The reports of settlements follow the last call, each after its call's index.
 impl Field for Calls {
     fn write(&self, out: &mut Writer) {
         self.0.write(out);

@@ -168,7 +168,7 @@ fn validate(section: &JwtSection, origins: &Origins) -> Result<(), ConfigError> 
     Ok(())
 }
 
-/// The later settings count only if they are used, so that a node of release 0.1.1 computes the same digest.
+/// The later settings count only if they are used, so that a node of release 0.1.4 computes the same digest.
 fn rules_id(section: &JwtSection) -> Digest {
     let later = |s: &JwtSection| {
         json!([
