@@ -1,4 +1,4 @@
-//! Checks two conventions of the Rust source: one value for each `let`, and one place for a protocol's registrations.
+//! Checks conventions of the Rust source: one value for each `let`, few registries, and one place for a protocol's registrations.
 
 use std::fs;
 
@@ -86,6 +86,17 @@ fn only_a_tuple_that_is_built_to_be_taken_apart_is_refused() {
     ] {
         assert_eq!(tuple_bindings(source.parse().expect("Rust tokens")).len(), count, "{source}");
     }
+}
+
+/// A registry hides a dependency from the reader. A hook belongs in `Protocol`, or in the broker's `Hooks`.
+#[test]
+fn there_are_at_most_eight_registries() {
+    let mut registries = Vec::new();
+    for (_, source) in sources() {
+        let declarations = source.lines().filter(|line| line.trim_start().starts_with("inventory::collect!"));
+        registries.extend(declarations.map(str::to_owned));
+    }
+    assert!((1..=8).contains(&registries.len()), "{registries:#?}");
 }
 
 #[test]

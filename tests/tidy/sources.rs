@@ -53,7 +53,6 @@ const IMMUTABLE_TYPES: &[&str] = &[
     "LazyLock<ProtocolTable>",
     "LazyLock<String>",
     "LazyLock<Vec<(Route, Inputs)>>",
-    "LazyLock<Vec<&UserHeaderPlugin>>",
 ];
 
 /// The permitted mutable statics, as path prefix and name.

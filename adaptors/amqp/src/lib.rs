@@ -82,11 +82,11 @@ mod versions;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::host::is_active;
+use framegate_adaptor_api::internal::BrokerHooks;
 use framegate_adaptor_api::session::{Serve, SessionContext};
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Session, submit_bundled};
-use framegate_broker::{DeathHeaderPlugin, ReservedNames, UserHeaderPlugin};
+use framegate_broker::{DeathHeaders, ReservedNames};
 
 pub use crate::fuzz::{fuzz_content_header, fuzz_frames, fuzz_method, fuzz_table};
 use crate::headers::ADAPTOR;
@@ -109,10 +109,12 @@ submit_bundled! {
         .check(|section| Settings::parse(section).map(drop))
         .adaptor(|| Arc::new(adaptor::Amqp))
         .headers(headers::read)
+        .replace_user(headers::replace_user)
         .preview(management::render)
         .private_filter(private_filter::filter)
         .named_adaptor(v1::message::ADAPTOR, || Arc::new(v1::message::Amqp10))
         .headers(v1::message::read_headers)
+        .replace_user(v1::message::replace_user)
         .preview(v1::message::render)
         .private_filter(v1::message::filter)
         // The vhost is in the path, so no route reads the `vhost` query parameter.
@@ -120,21 +122,16 @@ submit_bundled! {
             VhostRoutes::new(management::LISTENER, |_| false, management::router)
                 .with_vhost_in_path(management::vhost_of),
         ])
+        .broker_hooks(BrokerHooks {
+            deaths: Some(DeathHeaders { read: deaths::read, annotations: v1::annotations::visit }),
+            relay: Some(&client::RELAY),
+            ..BrokerHooks::NONE
+        })
 }
 
 inventory::submit! {
-    UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
-        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
-}
-inventory::submit! {
-    UserHeaderPlugin::new(v1::message::ADAPTOR, v1::message::replace_user)
-        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
-}
-inventory::submit! { DeathHeaderPlugin::new(deaths::read, v1::annotations::visit) }
-inventory::submit! {
     ReservedNames { reply_prefixes: &[session::REPLY_PREFIX, arguments::GENERATED_PREFIX], ..ReservedNames::NONE }
 }
-inventory::submit! { client::RELAY }
 inventory::submit! { management::ADMIN_PLUGIN }
 
 // The calls that RabbitMQ's API makes to the owners of shards.

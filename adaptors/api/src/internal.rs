@@ -1,6 +1,7 @@
 //! Items that only framegate's own crates use. They may change in any release.
 
 pub use crate::driver::last_events::LastEventsDeadline;
+pub use crate::plugin::broker_hooks::{BrokerHooks, broker_hooks, route_hooks};
 pub use crate::plugin::counters::counter_help;
 pub use crate::plugin::import::config_imports;
 pub use crate::plugin::mirror_channel::{MirrorChannel, receive_values, send_values};

@@ -71,6 +71,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::adaptor::ReadablePlugin;
 use framegate_adaptor_api::host::OpenImport;
+use framegate_adaptor_api::internal::BrokerHooks;
 use framegate_adaptor_api::payload::MSGPACK;
 use framegate_adaptor_api::session::Serve;
 use framegate_adaptor_api::sharding::VhostRoutes;
@@ -115,9 +116,12 @@ submit_bundled! {
         .task(|context| drop(Services::start(context)))
         .vhost_routes(&[VhostRoutes::new(HTTP_LISTENER, |_| true, http::other_shard_router)])
         .import(IMPORT)
+        .broker_hooks(BrokerHooks {
+            job_results: Some(JobResultCodec::new(result::to_reply, result::from_reply)),
+            ..BrokerHooks::NONE
+        })
 }
 
-inventory::submit! { JobResultCodec::new(result::to_reply, result::from_reply) }
 inventory::submit! {
     ReservedNames { private_queues: &[webhook::LEGACY_QUEUE], ..ReservedNames::NONE }
 }

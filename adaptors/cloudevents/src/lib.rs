@@ -44,10 +44,9 @@ mod ws;
 use std::sync::Arc;
 
 use framegate_adaptor_api::http::origin::BrowserApi;
+use framegate_adaptor_api::internal::BrokerHooks;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 use framegate_broker::ReservedNames;
-use framegate_broker::mirror::MemberFilterPlugin;
-use framegate_broker::routes::FilterPlugin;
 
 pub use crate::adaptor::CloudEventsAdaptor;
 use crate::adaptor::NAME;
@@ -72,11 +71,14 @@ submit_bundled! {
         .counters(|state| state.get::<Counters>().snapshot(), Counters::HELP)
         .browser_api(BrowserApi::new(NAME, "/v1/", http::access::EXPOSED_HEADERS).with_stream(sse::ROUTE))
         .vhost_routes(&[http::VHOST_ROUTES])
+        .broker_hooks(BrokerHooks {
+            route_filter: Some(filter::route::compile),
+            member_filter: Some(source::group::restore_filter),
+            ..BrokerHooks::NONE
+        })
 }
 
 inventory::submit! { wire_codec::JSON_CODEC }
-inventory::submit! { FilterPlugin::new(filter::route::compile) }
-inventory::submit! { MemberFilterPlugin::new(source::group::restore_filter) }
 inventory::submit! {
     ReservedNames {
         // Hides the secrets in records that have not been migrated yet.

@@ -45,9 +45,8 @@ mod unsettled;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::host::is_active;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
-use framegate_broker::{ReservedNames, UserHeaderPlugin};
+use framegate_broker::ReservedNames;
 
 use crate::headers::ADAPTOR;
 use crate::session::MessagexSession;
@@ -67,14 +66,11 @@ submit_bundled! {
         .check(|section| Settings::parse(section).map(drop))
         .adaptor(|| Arc::new(adaptor::Messagex))
         .headers(headers::read)
+        .replace_user(headers::replace_user)
         .preview(preview::render)
         .private_filter(private_filter::filter)
 }
 
-inventory::submit! {
-    UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
-        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
-}
 inventory::submit! {
     ReservedNames { reply_prefixes: &[commands::GENERATED_PREFIX], ..ReservedNames::NONE }
 }

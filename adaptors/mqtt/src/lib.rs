@@ -19,9 +19,9 @@ mod topic;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::broker::UserHeaderPlugin;
-use framegate_adaptor_api::host::{ConfigImport, is_active};
-use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
+use framegate_adaptor_api::host::ConfigImport;
+use framegate_adaptor_api::internal::BrokerHooks;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
 
 use crate::session::MqttSession;
 use crate::settings::Settings;
@@ -43,16 +43,15 @@ submit_bundled! {
         .check(|section| Settings::read(section).map(drop))
         .adaptor(|| Arc::new(adaptor::Mqtt))
         .headers(adaptor::read_headers)
+        .replace_user(adaptor::replace_user)
         .preview(preview::render)
         .private_filter(adaptor::filter_private)
         .counters(counters::read, counters::HELP)
         .spelling(topic::swapped)
         .login_packet()
         .config_import(ConfigImport { server: "mosquitto", convert: import::convert })
+        .broker_hooks(BrokerHooks {
+            bridges: Some((&bridge::PLUGIN, bridge::start)),
+            ..BrokerHooks::NONE
+        })
 }
-
-inventory::submit! {
-    UserHeaderPlugin::new(NAME, adaptor::replace_user)
-        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
-}
-inventory::submit! { bridge::PLUGIN }

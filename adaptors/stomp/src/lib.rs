@@ -25,8 +25,7 @@ mod session;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::broker::{ReservedNames, UserHeaderPlugin};
-use framegate_adaptor_api::host::is_active;
+use framegate_adaptor_api::broker::ReservedNames;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, inventory, submit_bundled};
 
 use crate::session::StompSession;
@@ -51,14 +50,11 @@ submit_bundled! {
         .check(|section| heartbeat::min_interval_ms(section).map(drop))
         .adaptor(|| Arc::new(adaptor::Stomp))
         .headers(adaptor::read_headers)
+        .replace_user(adaptor::replace_user)
         .private_filter(adaptor::filter_private)
         .login_packet()
 }
 
-inventory::submit! {
-    UserHeaderPlugin::new(NAME, adaptor::replace_user)
-        .with_condition(|| is_active(env!("CARGO_PKG_NAME")))
-}
 inventory::submit! {
     ReservedNames { reply_prefixes: &[REPLY_PREFIX], ..ReservedNames::NONE }
 }

@@ -109,9 +109,7 @@ pub use types::group::{
     Distribution, Filter, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
     Member, MemberInfo, MemberState, Presence, Retry,
 };
-pub use types::headers::{
-    DeathHeaderPlugin, HeaderTable, HeadersFn, JSON_HEADER_PREFIX, UserHeaderFn, UserHeaderPlugin,
-};
+pub use types::headers::{DeathHeaders, HeaderTable, HeadersFn, JSON_HEADER_PREFIX, UserHeaderFn};
 pub use types::ids::{
     ConnectionId, ConsumerId, Offset, PoolId, QueueId, RequestId, Seq, Token, TopicId, WatchId,
 };

@@ -1,7 +1,6 @@
 //! What a mirror learns about a publish without a connection when the owner stops.
 
 use std::pin::pin;
-use std::sync::Arc;
 
 use framegate_broker::mirror::{Attempt, Channel, attempt_publish, serve_requests};
 use framegate_broker::{Publish, PublishKind, Request};
@@ -33,7 +32,7 @@ async fn a_stopping_owner_answers_the_publish_that_it_took_and_returns_one_in_tr
         tasks.spawn(async move { linked.run_requests(at_mirror).await });
         tasks.spawn(async move {
             let find_login = Box::new(|_: &str| Ok(None));
-            serve_requests(&owner, Arc::new(()), find_login, &admit, draining, at_owner).await;
+            serve_requests(&owner, Box::new(|_| None), find_login, &admit, draining, at_owner).await;
         });
         while !mirror.passes_publishes() {
             yield_now().await;

@@ -1,23 +1,13 @@
 //! A route whose plugin fails is blocked, and affects nothing else.
 
-use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::routes::relay::{RelayPlugin, Task};
-use framegate_broker::routes::{
-    FilterPlugin, Predicate, RemoteUrl, RouteInfo, RouteSpec, RouteState, Routes,
-};
+use framegate_broker::routes::{Predicate, RemoteUrl, RouteHooks, RouteInfo, RouteSpec, RouteState, Routes};
 use framegate_broker::{Limits, Publish, Request};
 
 use crate::support::{Client, anyone, frame, name, start, start_on};
-
-/// The filter context in which nothing compiles.
-struct Broken;
-
-fn compile(_: &str, context: &dyn Any) -> Result<Predicate, String> {
-    if context.is::<Broken>() { Err("unknown function".to_owned()) } else { Ok(Arc::new(|_, _| true)) }
-}
 
 fn injected<T>() -> T {
     panic!("injected")
@@ -27,16 +17,17 @@ fn failing_task<T: 'static>() -> Task<T> {
     Box::pin(async { injected() })
 }
 
-inventory::submit! { FilterPlugin::new(compile) }
-inventory::submit! {
-    RelayPlugin {
-        protocol: "faulty",
-        schemes: [("x", "x"); 2],
-        session_queues: &[],
-        check: |_| injected(),
-        run: |_| failing_task(),
-        release: |_, _, _| failing_task(),
-    }
+const FAULTY_RELAY: RelayPlugin = RelayPlugin {
+    protocol: "faulty",
+    schemes: [("x", "x"); 2],
+    session_queues: &[],
+    check: |_| injected(),
+    run: |_| failing_task(),
+    release: |_, _, _| failing_task(),
+};
+
+fn with_filter(compile: fn(&str) -> Result<Predicate, String>) -> RouteHooks {
+    RouteHooks { filter: Some(Arc::new(compile)), ..RouteHooks::default() }
 }
 
 fn spec() -> RouteSpec {
@@ -62,11 +53,13 @@ async fn a_stored_filter_that_no_longer_compiles_blocks_its_route_and_keeps_its_
     let vhosts = [name("/")];
     let mut spec = spec();
     spec.filter = Some("f()".to_owned());
-    Routes::start(&broker, &vhosts, &[]).await.unwrap().add(&anyone(), spec).await.unwrap();
+    let working = with_filter(|_| Ok(Arc::new(|_, _| true)));
+    Routes::start(&broker, &vhosts, &[], working.clone()).await.unwrap().add(&anyone(), spec).await.unwrap();
     broker.stop().await.unwrap();
 
     let broker = start_on(&store, Limits::default());
-    let routes = Routes::start_with(&broker, &vhosts, &[], Arc::new(Broken)).await.unwrap();
+    let broken = with_filter(|_| Err("unknown function".to_owned()));
+    let routes = Routes::start(&broker, &vhosts, &[], broken).await.unwrap();
     let publish = Request::Publish(Publish::to_topic(name("t"), frame("kept")));
     broker.call(&anyone(), &vhosts[0], publish).await.unwrap();
     let route = wait_until_blocked(&routes).await;
@@ -77,7 +70,7 @@ async fn a_stored_filter_that_no_longer_compiles_blocks_its_route_and_keeps_its_
     broker.stop().await.unwrap();
 
     let broker = start_on(&store, Limits::default());
-    let _routes = Routes::start(&broker, &vhosts, &[]).await.unwrap();
+    let _routes = Routes::start(&broker, &vhosts, &[], working).await.unwrap();
     let mut client = Client::new(&broker);
     client.consume(1, "q", None).await;
     assert_eq!(client.texts(1).await, ["kept"]);
@@ -88,7 +81,8 @@ async fn a_relay_plugin_that_panics_blocks_only_its_route() {
     let (broker, _store) = start();
     let user = anyone();
     let vhost = name("/");
-    let routes = Routes::start(&broker, &[name("/")], &[]).await.unwrap();
+    let hooks = RouteHooks { relay: Some(&FAULTY_RELAY), ..RouteHooks::default() };
+    let routes = Routes::start(&broker, &[name("/")], &[], hooks).await.unwrap();
     routes.set_dialer(Arc::new(|_| failing_task()));
     let mut remote = spec();
     let mut local = spec();

@@ -160,8 +160,14 @@ async fn a_mirror_follows_the_steps_of_its_owners_clock() {
     };
     let admit = |_: u64| None;
     let (_drain, draining) = watch::channel(false);
-    let served =
-        serve_requests(owner.broker(), Arc::new(()), Box::new(|_: &str| Ok(None)), &admit, draining, far);
+    let served = serve_requests(
+        owner.broker(),
+        Box::new(|_| None),
+        Box::new(|_: &str| Ok(None)),
+        &admit,
+        draining,
+        far,
+    );
     tokio::select! {
         () = served => panic!("the owner's end has stopped"),
         () = mirror.run_requests(near) => panic!("the mirror's end has stopped"),

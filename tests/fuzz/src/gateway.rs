@@ -11,12 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
+use framegate_adaptor_api::internal::broker_hooks;
 use framegate_adaptor_api::testing::session_context;
 use framegate_adaptor_api::{
     Authenticator, Credentials, DriverDeps, DriverMetrics, HttpContext, LoginError, Serve, Session,
     SessionContext, Views, WebSocketRequest, drive_stream, protocols,
 };
-use framegate_broker::{Broker, Config, Hooks, Name, Principal, Query, Request};
+use framegate_broker::{Broker, Config, Name, Principal, Query, Request};
 use framegate_storage_memory::MemoryStore;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, WriteHalf};
@@ -96,7 +97,7 @@ impl Gateway {
         let store = MemoryStore::new();
         let config = Config {
             vhosts: vec![session.vhost.clone()],
-            hooks: Hooks { headers: session.headers.clone(), ..Hooks::default() },
+            hooks: broker_hooks(&session.adaptors),
             ..Config::default()
         };
         let (stop, stopping) = watch::channel(false);

@@ -5,6 +5,8 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use framegate_adaptor_api::internal::route_hooks;
+use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{Inbound, ServerState, StatusLists, Views};
 use framegate_broker::routes::{Endpoint, RouteSpec, Routes};
 use framegate_broker::{
@@ -105,8 +107,10 @@ fn a_header_reader_that_panics_refuses_a_publish_and_stops_no_route() {
 
     let mut route = RouteSpec::new(Endpoint::Queue(source.clone()), Endpoint::Queue(target.clone()));
     route.filter = Some("NOT EXISTS color".to_owned());
-    let _routes =
-        runtime.block_on(Routes::start(&broker, std::slice::from_ref(&vhost), &[route])).expect("routes");
+    let hooks = route_hooks(Converter::default());
+    let _routes = runtime
+        .block_on(Routes::start(&broker, std::slice::from_ref(&vhost), &[route], hooks))
+        .expect("routes");
     let ready = |queue: &Name| match call(Request::Query(Query::Queue(queue.clone()))) {
         Ok(Reply::Queue(queue)) => queue.ready,
         _ => 0,

@@ -8,10 +8,11 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
 use axum::response::Response;
+use framegate_adaptor_api::internal::broker_hooks;
 use framegate_adaptor_api::{
     Adaptors, Authenticator, Credentials, HttpContext, LoginError, ServerState, UnfinishedBudget,
 };
-use framegate_broker::{Broker, Config, Grant, Hooks, Name, Principal};
+use framegate_broker::{Broker, Config, Grant, Name, Principal};
 use framegate_storage_memory::MemoryStore;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -52,15 +53,9 @@ fn grant() -> Grant {
 
 pub(super) fn context(anonymous: bool) -> HttpContext {
     let adaptors = Adaptors::collect().expect("unique adaptor names");
-    let broker = Broker::start(
-        Arc::new(MemoryStore::new()),
-        Config {
-            vhosts: vec![Name::from_static("/"), Name::from_static("other")],
-            hooks: Hooks { headers: adaptors.headers().clone(), ..Hooks::default() },
-            ..Config::default()
-        },
-    )
-    .expect("a broker");
+    let vhosts = vec![Name::from_static("/"), Name::from_static("other")];
+    let config = Config { vhosts, hooks: broker_hooks(&adaptors), ..Config::default() };
+    let broker = Broker::start(Arc::new(MemoryStore::new()), config).expect("a broker");
     let listeners = Arc::new(OnceLock::new());
     listeners.set(vec![("http".to_owned(), "127.0.0.1:8080".to_owned())]).expect("set once");
     HttpContext {

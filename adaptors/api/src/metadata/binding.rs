@@ -59,7 +59,7 @@ pub fn visit_unmapped_headers(
             visit(name, value);
         }
     });
-    // An adaptor without a `UserHeaderPlugin` does not have the identity among its headers.
+    // An adaptor without `Protocol::replace_user` does not have the identity among its headers.
     if let Some(user) = user {
         visit(FRAMEGATEUSER, HeaderValue::Text(user.into()));
     }

@@ -1,6 +1,7 @@
 //! What a plugin registers with the server, and the state that it keeps there.
 
 pub(crate) mod adaptor;
+pub(crate) mod broker_hooks;
 mod contained;
 pub(crate) mod counters;
 mod descriptors;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use framegate_broker::HeadersFn;
+use framegate_broker::{HeadersFn, UserHeaderFn};
 use serde_json::Value;
 
 use super::adaptor::{AdaptError, Egress, FrameAdaptor};
+use super::broker_hooks::BrokerHooks;
 use super::counters::Counters;
 use super::descriptors::check_no_keys;
 use super::import::{ConfigImport, Importer, OpenImport};
@@ -29,6 +30,7 @@ pub(super) struct Adaptor {
     pub(super) name: &'static str,
     pub(super) build: fn() -> Arc<dyn FrameAdaptor>,
     pub(super) headers: Option<HeadersFn>,
+    pub(super) replace_user: Option<UserHeaderFn>,
     pub(super) preview: Option<Render>,
     pub(super) private_filter: Option<PrivateFilter>,
 }
@@ -78,6 +80,7 @@ pub struct Protocol {
     pub(super) spelling: Option<fn(&str) -> String>,
     pub(crate) has_login_packet: bool,
     pub(super) config_import: Option<ConfigImport>,
+    pub(super) broker_hooks: BrokerHooks,
 }
 
 /// A registered protocol, as [`Protocol::find`] returns it.
@@ -106,6 +109,7 @@ impl Protocol {
             spelling: None,
             has_login_packet: false,
             config_import: None,
+            broker_hooks: BrokerHooks::NONE,
         }
     }
 
@@ -131,7 +135,8 @@ impl Protocol {
     /// At compile time, for a third adaptor.
     pub const fn named_adaptor(self, name: &'static str, build: fn() -> Arc<dyn FrameAdaptor>) -> Self {
         let [previous, None] = self.adaptors else { panic!("a protocol may have at most two adaptors") };
-        let adaptor = Adaptor { name, build, headers: None, preview: None, private_filter: None };
+        let adaptor =
+            Adaptor { name, build, headers: None, replace_user: None, preview: None, private_filter: None };
         Self { adaptors: [Some(adaptor), previous], ..self }
     }
 
@@ -141,6 +146,15 @@ impl Protocol {
     /// At compile time, unless [`adaptor`](Self::adaptor) comes first.
     pub const fn headers(mut self, read: HeadersFn) -> Self {
         self.last_adaptor().headers = Some(read);
+        self
+    }
+
+    /// Lets the broker edit those headers, to set the publisher's identity and to hide trace details.
+    ///
+    /// # Panics
+    /// At compile time, unless [`adaptor`](Self::adaptor) comes first.
+    pub const fn replace_user(mut self, replace: UserHeaderFn) -> Self {
+        self.last_adaptor().replace_user = Some(replace);
         self
     }
 
@@ -252,6 +266,11 @@ impl Protocol {
     /// Adds a converter for another server's configuration file.
     pub const fn config_import(self, import: ConfigImport) -> Self {
         Self { config_import: Some(import), ..self }
+    }
+
+    /// Adds functions that the broker calls, such as the compiler of route filters.
+    pub const fn broker_hooks(self, hooks: BrokerHooks) -> Self {
+        Self { broker_hooks: hooks, ..self }
     }
 
     /// Lets an outside plugin replace the protocol, if `package` is `framegate-NAME`.

@@ -9,6 +9,7 @@ use crate::http::client::HttpContext;
 use crate::metadata::EVENT_ADAPTOR;
 use crate::payload::Converter;
 use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
+use crate::plugin::broker_hooks::BrokerHooks;
 use crate::plugin::contained::Contained;
 use crate::plugin::state::ServerState;
 use crate::plugin::table;
@@ -150,6 +151,7 @@ impl Adaptors {
     pub fn for_server(state: &ServerState) -> Result<Self, RegistryError> {
         let mut by_name = BTreeMap::new();
         let mut headers = Vec::new();
+        let mut editors = Vec::new();
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
         layers.sort_by_key(|layer| layer.name);
         let mut has_layers = false;
@@ -164,8 +166,10 @@ impl Adaptors {
                 return Err(RegistryError(format!("two adaptors are named '{}'", plugin.name)));
             }
             headers.extend(plugin.headers.map(|read| (plugin.name, read)));
+            editors.extend(plugin.replace_user.map(|edit| (plugin.name, edit)));
         }
-        let headers = HeaderTable::new(headers);
+        let headers =
+            HeaderTable::new(headers).with_editors(editors).with_deaths(BrokerHooks::collect().deaths);
         let converter = Converter::new(by_name.get(EVENT_ADAPTOR).cloned(), headers.clone());
         Ok(Self { by_name: Arc::new(by_name), headers, converter, has_layers })
     }

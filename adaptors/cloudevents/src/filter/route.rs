@@ -1,6 +1,5 @@
 //! Provides CloudEvents SQL as the language of route filters.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Converter;
@@ -12,18 +11,14 @@ use super::Expression;
 use super::view::ConsumerView;
 use crate::codec::Codec;
 
-/// Compiles a route filter. With the server's [`Converter`] as `context`, the filter sees the same attributes
-/// as a subscriber.
-pub(crate) fn compile(text: &str, context: &dyn Any) -> Result<Predicate, String> {
+/// Compiles a route filter, which sees the attributes that `converter` gives a subscriber.
+pub(crate) fn compile(text: &str, converter: &Converter) -> Result<Predicate, String> {
     let expression = Expression::parse(text).map_err(|error| error.to_string())?;
     if let Some(function) = expression.unknown_function() {
         return Err(format!("unknown function {function}"));
     }
     let adaptors = Adaptors::collect().map_err(|error| error.to_string())?;
-    let mut codec = Codec::new(&adaptors, &ServerState::default());
-    if let Some(converter) = context.downcast_ref::<Converter>() {
-        codec = codec.with_converter(converter.clone());
-    }
+    let codec = Codec::new(&adaptors, &ServerState::default()).with_converter(converter.clone());
     Ok(Arc::new(move |Delivery { envelope, frame, origin, .. }, headers| {
         expression.passes(&ConsumerView::new(&codec, Egress { envelope, frame, origin, headers }))
     }))

@@ -4,7 +4,6 @@
 //! one. A member's filter implies the distribution `filtered`, and cannot use `sql`. The broker stores the first
 //! member's filter with the group, and refuses a member with another one.
 
-use std::any::Any;
 use std::mem::discriminant;
 use std::sync::Arc;
 
@@ -180,11 +179,10 @@ pub(crate) fn member_filter(
     Arc::new(MemberFilter { filters, codec, origin })
 }
 
-/// Rebuilds the filter of a member on another gateway. `context` is the shard's [`HttpContext`].
-pub(crate) fn restore_filter(text: &str, context: &dyn Any) -> Option<Arc<dyn Filter>> {
+/// Rebuilds the filter of a member on another node.
+pub(crate) fn restore_filter(text: &str, context: &HttpContext) -> Option<Arc<dyn Filter>> {
     let (topic, accept, filters): (String, Option<String>, Filters) = serde_json::from_str(text).ok()?;
     let accept = accept.map_or(Ok(Accept::Default), |accept| accept.parse()).ok()?;
-    let context = context.downcast_ref::<HttpContext>()?;
     let codec = Codec::new(&context.adaptors, &context.state).with_accept(accept);
     Some(member_filter(Name::default(), Name::topic(&topic).ok()?, filters, codec))
 }

@@ -22,13 +22,11 @@ mod socket;
 mod subscriptions;
 mod url;
 
-use std::any::Any;
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::routes::bridge::{Bridge, BridgePlugin, Direction, Runner};
 use framegate_adaptor_api::broker::{Broker, Envelope, HeaderTable, Name};
 use framegate_adaptor_api::frame::Frame;
-use framegate_adaptor_api::host::is_active;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{FrameAdaptor, HttpContext, SteadyClock};
 
@@ -43,10 +41,8 @@ use crate::topic;
 pub(crate) const PLUGIN: BridgePlugin = BridgePlugin {
     protocol: crate::NAME,
     schemes: [url::SCHEMES[0].0, url::SCHEMES[1].0],
-    is_active: || is_active(env!("CARGO_PKG_NAME")),
     check_url: |url| url::parse(url.expose(), "").map(drop),
     check_topic,
-    start,
 };
 
 /// What the bridges of a shard need from their server. It omits the server's state, which holds the routes.
@@ -96,8 +92,7 @@ fn check_topic(pattern: &str) -> Result<(), String> {
     if filter.group.is_empty() { Ok(()) } else { Err("a bridge cannot use a shared subscription".to_owned()) }
 }
 
-fn start(context: &dyn Any) -> Option<Runner> {
-    let context = context.downcast_ref::<HttpContext>()?;
+pub(crate) fn start(context: &HttpContext) -> Runner {
     let host = Arc::new(Host {
         broker: context.broker.clone(),
         adaptor: context.adaptors.resolve(crate::NAME),
@@ -108,7 +103,7 @@ fn start(context: &dyn Any) -> Option<Runner> {
         message_bytes_max: context.message_bytes_max,
     });
     let links = Arc::new(Links::default());
-    Some(Arc::new(move |bridge| Box::pin(run(Arc::clone(&host), Arc::clone(&links), bridge))))
+    Arc::new(move |bridge| Box::pin(run(Arc::clone(&host), Arc::clone(&links), bridge)))
 }
 
 async fn run(host: Arc<Host>, links: Arc<Links>, bridge: Bridge) {

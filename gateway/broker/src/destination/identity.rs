@@ -14,7 +14,7 @@ use crate::shared::Shared;
 use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::headers::editing::{LIMITS, as_attributes, may_contain_name, rebuild};
-use crate::types::headers::{HeaderTable, UserHeaderPlugin, unreadable};
+use crate::types::headers::{HeaderTable, unreadable};
 use crate::types::name::Name;
 use crate::types::request::{JobChange, JobRequest};
 
@@ -65,15 +65,15 @@ fn replace_identity(headers: &HeaderTable, frame: &mut Frame, user: Option<&str>
     let Some((adaptor, escaped)) = frame.private() else {
         return user.map_or(Ok(()), |_| rebuild(frame, None, &[], user).map(|rebuilt| *frame = rebuilt));
     };
-    let plugin = UserHeaderPlugin::find(adaptor);
+    let editor = headers.editor(adaptor);
     let mut is_forged = false;
-    if plugin.is_none() || may_contain_name(escaped, FRAMEGATEUSER) {
+    if editor.is_none() || may_contain_name(escaped, FRAMEGATEUSER) {
         headers.read(frame, &mut |name, _| is_forged |= is_user_header(name));
     }
     if !is_forged && user.is_none() {
         return Ok(());
     }
-    *frame = match plugin.and_then(|replace| replace(&unescape_bytes(escaped).ok()?, is_user_header, user)) {
+    *frame = match editor.and_then(|replace| replace(&unescape_bytes(escaped).ok()?, is_user_header, user)) {
         Some(private) => rebuild(frame, Some(Private::bytes(adaptor, &private)), &[], user),
         None if is_forged => rebuild(frame, None, &as_attributes(headers, frame, is_set_by_server), user),
         None => rebuild(frame, Some(Private::escaped(adaptor, escaped)), &[], user),
@@ -94,7 +94,7 @@ mod tests {
     use crate::types::definition::HeaderValue;
     use crate::types::headers::HeadersFn;
 
-    /// The reader of an adaptor without a [`UserHeaderPlugin`], whose header names are stored backwards.
+    /// The reader of an adaptor without a header editor, whose header names are stored backwards.
     fn read_reversed(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
         for name in frame.private().unwrap().1.split(',') {
             visit(&name.chars().rev().collect::<String>(), HeaderValue::Int(1));

@@ -24,7 +24,6 @@ use crate::types::definition::{ExchangeKind, HeaderValue};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
 use crate::types::external::{ExternalMessage, MessageSource, Receipt};
-use crate::types::headers::DeathHeaderPlugin;
 use crate::types::ids::QueueId;
 use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::message::{Death, Keys};
@@ -150,7 +149,9 @@ pub(crate) fn resolve_publish(
     let mut deaths = Vec::new();
     let creation = if relayed.is_some_and(|relayed| relayed.is_to_queue) {
         // A history that does not fit stays an ordinary header.
-        deaths = DeathHeaderPlugin::read(&publish.frame)
+        deaths = shared
+            .headers
+            .read_deaths(&publish.frame)
             .filter(|read| read.len() <= DEATHS_MAX)
             .unwrap_or_default();
         resolver.resolve_relayed(&mut publish, &mut targets)

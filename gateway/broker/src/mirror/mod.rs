@@ -21,7 +21,7 @@ use self::feeds::MirroredFeeds;
 pub use self::feeds::serve_feeds;
 use self::requests::Requests;
 pub use self::requests::{
-    AdmitPublishes, Attempt, FindLogin, MemberFilterPlugin, attempt_publish, serve_requests,
+    AdmitPublishes, Attempt, FindLogin, RestoreFilter, attempt_publish, serve_requests,
 };
 use crate::handle::{Broker, Follower};
 use crate::shard::log::recovery::StartError;

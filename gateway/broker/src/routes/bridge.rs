@@ -4,7 +4,6 @@
 //! A bridge keeps the name of each topic, apart from a prefix. An outgoing one reads the route's backlog. The
 //! messages of an incoming one wait in the bridge's session at the remote broker.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use framegate_frame::Frame;
@@ -24,37 +23,17 @@ use crate::types::problem::{Incident, Place, Reason};
 /// It is dropped when the route stops.
 pub type Runner = Arc<dyn Fn(Bridge) -> Task<()> + Send + Sync>;
 
-/// Runs bridges. Register at most one with `inventory::submit!`.
+/// Recognizes and checks the definitions of bridges. Each shard has a [`Runner`] for them.
 #[derive(Debug)]
 pub struct BridgePlugin {
     /// The protocol whose settings the bridges use.
     pub protocol: &'static str,
     /// The URL schemes, without and with TLS.
     pub schemes: [&'static str; 2],
-    /// Returns `false` if another plugin has replaced the protocol.
-    pub is_active: fn() -> bool,
     /// Validates a URL. The error must not quote its credentials.
     pub check_url: fn(&RemoteUrl) -> Result<(), String>,
     /// Validates the topic or pattern of either end.
     pub check_topic: fn(&str) -> Result<(), String>,
-    /// Prepares the bridges of a shard. The argument is the protocol's `HttpContext`.
-    pub start: fn(&dyn Any) -> Option<Runner>,
-}
-
-inventory::collect!(BridgePlugin);
-
-impl BridgePlugin {
-    /// Returns the registered plugin.
-    #[must_use]
-    pub fn find() -> Option<&'static Self> {
-        inventory::iter::<Self>.into_iter().find(|plugin| (plugin.is_active)())
-    }
-
-    /// Returns the plugin if `url` has one of its schemes.
-    pub(super) fn of(url: &RemoteUrl) -> Option<&'static Self> {
-        let (scheme, _) = url.expose().split_once("://")?;
-        Self::find().filter(|plugin| plugin.schemes.contains(&scheme))
-    }
 }
 
 /// Which way a route's messages go.

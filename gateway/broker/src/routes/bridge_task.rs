@@ -35,7 +35,7 @@ impl Bridges {
             id: route.id,
             name: spec.name(),
             vhost: Name::new(spec.vhost()).ok()?,
-            url: spec.bridge_url()?.clone(),
+            url: spec.from_url.as_ref().or(spec.to_url.as_ref())?.clone(),
             site: route.site.clone().unwrap_or_default(),
             direction: if route.has_backlog() {
                 Direction::Out { backlog: route.queue() }

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use framegate_frame::Frame;
 
 use super::error::RouteError;
+use super::hooks::RouteHooks;
 use super::spec::{End, RouteSpec};
 use super::url::RemoteUrl;
 use crate::AMQ_TOPIC;
@@ -119,22 +120,27 @@ impl<'a> Graph<'a> {
 ///
 /// # Errors
 /// `Cycle`, with the path.
-pub fn check_relays(routes: Vec<&RouteSpec>, start: &RouteSpec) -> Result<(), RouteError> {
-    check_relays_with(routes, start, &|_, _| false)
+pub fn check_relays(
+    routes: Vec<&RouteSpec>,
+    start: &RouteSpec,
+    hooks: &RouteHooks,
+) -> Result<(), RouteError> {
+    check_relays_with(routes, start, hooks, &|_, _| false)
 }
 
 /// Like [`check_relays`]. `is_alias` tells whether two ends with different locations are in the same vhost.
 pub(super) fn check_relays_with(
     routes: Vec<&RouteSpec>,
     start: &RouteSpec,
+    hooks: &RouteHooks,
     is_alias: &dyn Fn(&End<'_>, &End<'_>) -> bool,
 ) -> Result<(), RouteError> {
     let feeds = |route: &RouteSpec, next: &RouteSpec| {
         let target = route.target();
         let source = next.source();
         // A bridge returns no message to the broker from which it came.
-        let remote = route.bridge_url().map(RemoteUrl::address);
-        let is_echo = remote.is_some() && remote == next.bridge_url().map(RemoteUrl::address);
+        let remote = route.bridge_url(hooks).map(RemoteUrl::address);
+        let is_echo = remote.is_some() && remote == next.bridge_url(hooks).map(RemoteUrl::address);
         !is_echo && target.feeds(&source) && (target.is_at(&source) || is_alias(&target, &source))
     };
     let mut unvisited = routes;

@@ -7,7 +7,7 @@ use framegate_frame::Frame;
 
 use super::similar::similar_key;
 use super::supervisor::{Command, QueueReader};
-use super::{RouteError, Routes, filter};
+use super::{RouteError, Routes};
 use crate::access::Principal;
 use crate::destination::{RoutedPublish, Validation, resolve_publish};
 use crate::handle::Broker;
@@ -40,7 +40,7 @@ impl Routes {
     ) -> Result<Explanation, RouteError> {
         let internal = Principal::internal(Name::from_static("explain"));
         let readers = self.call(&internal, vhost, Command::Readers).await?;
-        let (broker, _) = self.context.as_ref().ok_or(BrokerError::Stopping)?;
+        let broker = self.broker.as_ref().ok_or(BrokerError::Stopping)?;
         let mut run = Explainer { routes: self, broker, vhost, internal, readers, steps: Vec::new() };
         let mut explanation = Box::pin(run.publish(principal, publish)).await?;
         explanation.is_truncated = run.steps.len() > EXPLANATION_STEPS_MAX;
@@ -213,8 +213,7 @@ impl Explainer<'_> {
 
     /// Evaluates a route's filter as its forwarder does.
     fn matches(&self, text: &str, reader: &QueueReader, envelope: &Envelope, frame: &Frame) -> bool {
-        let Some((_, context)) = &self.routes.context else { return false };
-        let Ok(predicate) = filter::compile(text, &**context) else { return false };
+        let Ok(predicate) = self.routes.transports.hooks.compile_filter(text) else { return false };
         let message = Delivery {
             consumer: ConsumerId(0),
             position: Position::Queue(Seq(0)),

@@ -7,7 +7,6 @@
 //! mismatch. A message stays in its source once it has expired or overflowed in one queue 16 times more often
 //! than it was rejected or moved, which ends a loop of routes and dead letters.
 
-use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use tokio::task::JoinHandle;
 
 use super::cycle::{Graph, is_dead_letter_loop};
 use super::error::RouteError;
-use super::filter::{self, Predicate};
+use super::hooks::{Predicate, RouteHooks};
 use super::session::Session;
 use super::spec::RouteSpec;
 use super::status::{ForwardError, Progress};
@@ -87,10 +86,9 @@ impl Forwarder {
         session: Session,
         store: RouteStore,
         active: watch::Receiver<Arc<[RouteSpec]>>,
-        filter_context: &dyn Any,
+        hooks: &RouteHooks,
     ) -> Result<ForwarderHandle, RouteError> {
-        let filter =
-            route.spec.filter.as_deref().map(|text| filter::compile(text, filter_context)).transpose()?;
+        let filter = route.spec.filter.as_deref().map(|text| hooks.compile_filter(text)).transpose()?;
         let (progress, reported) = watch::channel(Progress::default());
         let (stop, stopped) = oneshot::channel();
         let mut forwarder = Self {

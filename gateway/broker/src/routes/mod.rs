@@ -14,8 +14,8 @@ mod bridge_task;
 mod cycle;
 mod error;
 mod explain;
-mod filter;
 mod forwarder;
+mod hooks;
 mod refused_queue;
 #[allow(missing_docs, reason = "internal to the workspace")]
 pub mod relay;
@@ -30,10 +30,8 @@ mod transfer;
 mod url;
 mod vhost_tokens;
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
@@ -49,7 +47,7 @@ use crate::types::name::Name;
 
 pub use crate::types::route::Endpoint;
 pub use error::RouteError;
-pub use filter::{FilterPlugin, Predicate};
+pub use hooks::{Predicate, RouteHooks};
 pub use spec::{RouteSpec, validate};
 pub use status::{RouteInfo, RouteOrigin, RouteState};
 pub use transfer::Moved;
@@ -61,10 +59,10 @@ pub use url::RemoteUrl;
 ///
 /// ```
 /// # use framegate_broker::{Broker, Name, Principal};
-/// use framegate_broker::routes::{RouteError, RouteSpec, Routes};
+/// use framegate_broker::routes::{RouteError, RouteHooks, RouteSpec, Routes};
 ///
 /// # async fn example(broker: &Broker, user: &Principal) -> Result<(), RouteError> {
-/// let routes = Routes::start(broker, &[Name::from_static("/")], &[]).await?;
+/// let routes = Routes::start(broker, &[Name::from_static("/")], &[], RouteHooks::default()).await?;
 /// routes.add(user, RouteSpec::new("topic:orders.#".parse()?, "jobs:emails".parse()?)).await?;
 /// # Ok(())
 /// # }
@@ -73,8 +71,8 @@ pub use url::RemoteUrl;
 pub struct Routes {
     /// Locked while a supervisor starts or stops, so that a vhost never has two.
     supervisors: Mutex<BTreeMap<Name, mpsc::Sender<Command>>>,
-    /// The broker and the filter context. `None` in the default value, which has no vhosts.
-    context: Option<(Broker, Arc<dyn Any + Send + Sync>)>,
+    /// `None` in the default value, which has no vhosts.
+    broker: Option<Broker>,
     obsolete: Obsolete,
     transports: Transports,
 }
@@ -95,24 +93,12 @@ impl Routes {
         broker: &Broker,
         vhosts: &[Name],
         configured: &[RouteSpec],
+        hooks: RouteHooks,
     ) -> Result<Self, RouteError> {
-        Self::start_with(broker, vhosts, configured, Arc::new(())).await
+        Self::recover(broker, vhosts, configured, Startup::default(), hooks).await
     }
 
-    /// Like [`Self::start`], and passes `filter_context` to the [`FilterPlugin`].
-    ///
-    /// # Errors
-    /// Fails as [`Self::start`] does.
-    pub async fn start_with(
-        broker: &Broker,
-        vhosts: &[Name],
-        configured: &[RouteSpec],
-        filter_context: Arc<dyn Any + Send + Sync>,
-    ) -> Result<Self, RouteError> {
-        Self::recover(broker, vhosts, configured, Startup::default(), filter_context).await
-    }
-
-    /// Like [`Self::start_with`], but removes and replaces no stored route until [`Self::reconcile`] is called.
+    /// Like [`Self::start`], but removes and replaces no stored route until [`Self::reconcile`] is called.
     /// A configured route that conflicts with a stored one waits for that call too.
     ///
     /// # Errors
@@ -121,23 +107,23 @@ impl Routes {
         broker: &Broker,
         vhosts: &[Name],
         configured: &[RouteSpec],
-        filter_context: Arc<dyn Any + Send + Sync>,
+        hooks: RouteHooks,
     ) -> Result<Self, RouteError> {
         let startup = Startup { obsolete: Obsolete::Keep, is_held: false };
-        Self::recover(broker, vhosts, configured, startup, filter_context).await
+        Self::recover(broker, vhosts, configured, startup, hooks).await
     }
 
-    /// Like [`Self::start_keeping`] if `keeps` is set, and otherwise like [`Self::start_with`]. Until
+    /// Like [`Self::start_keeping`] if `keeps` is set, and otherwise like [`Self::start`]. Until
     /// [`Self::release`], the routes only collect events, so that an import can declare their queues first.
     pub async fn start_held(
         broker: &Broker,
         vhosts: &[Name],
         configured: &[RouteSpec],
-        filter_context: Arc<dyn Any + Send + Sync>,
+        hooks: RouteHooks,
         keeps: bool,
     ) -> Result<Self, RouteError> {
         let obsolete = if keeps { Obsolete::Keep } else { Obsolete::Remove };
-        Self::recover(broker, vhosts, configured, Startup { obsolete, is_held: true }, filter_context).await
+        Self::recover(broker, vhosts, configured, Startup { obsolete, is_held: true }, hooks).await
     }
 
     /// Creates the endpoints of the held routes, and starts them. This is idempotent.
@@ -150,18 +136,17 @@ impl Routes {
         vhosts: &[Name],
         configured: &[RouteSpec],
         startup: Startup,
-        filter_context: Arc<dyn Any + Send + Sync>,
+        hooks: RouteHooks,
     ) -> Result<Self, RouteError> {
         let mut supervisors = BTreeMap::new();
-        let transports = Transports::default();
+        let transports = Transports { hooks, ..Transports::default() };
         for vhost in vhosts {
             let specs = specs_of(vhost, configured);
-            let context = Arc::clone(&filter_context);
-            let supervisor = Supervisor::recover(broker, vhost, specs, startup, context, &transports).await?;
+            let supervisor = Supervisor::recover(broker, vhost, specs, startup, &transports).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
-        let context = Some((broker.clone(), filter_context));
-        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete: startup.obsolete, transports })
+        let broker = Some(broker.clone());
+        Ok(Self { supervisors: Mutex::new(supervisors), broker, obsolete: startup.obsolete, transports })
     }
 
     /// Starts the relays, which wait until the server can connect them to its vhosts.
@@ -171,7 +156,7 @@ impl Routes {
 
     /// Starts the bridges, which wait until the server has prepared their protocol.
     pub fn set_bridge_runner(&self, runner: bridge::Runner) {
-        let bridges = self.context.as_ref().map(|(broker, _)| Bridges { broker: broker.clone(), runner });
+        let bridges = self.broker.clone().map(|broker| Bridges { broker, runner });
         self.transports.bridges.send_replace(bridges);
     }
 
@@ -207,14 +192,13 @@ impl Routes {
     /// # Errors
     /// Fails if the broker does not serve the vhost, or if the stored routes cannot be read.
     pub async fn add_vhost(&self, vhost: &Name) -> Result<(), RouteError> {
-        let context = self.context.as_ref().filter(|(broker, _)| broker.has_vhost(vhost));
-        let (broker, filter_context) = context.ok_or_else(|| vhost_not_found(vhost))?;
+        let broker = self.broker.as_ref().filter(|broker| broker.has_vhost(vhost));
+        let broker = broker.ok_or_else(|| vhost_not_found(vhost))?;
         let mut supervisors = self.supervisors.lock().await;
         if !supervisors.contains_key(vhost) {
-            let context = Arc::clone(filter_context);
             let startup = Startup { obsolete: self.obsolete, is_held: false };
             let supervisor =
-                Supervisor::recover(broker, vhost, Vec::new(), startup, context, &self.transports).await?;
+                Supervisor::recover(broker, vhost, Vec::new(), startup, &self.transports).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         Ok(())
@@ -232,7 +216,7 @@ impl Routes {
             let _ = stopped.await;
         }
         // A vhost that was deleted while its shard had no owner has no supervisor, so the store is read.
-        if let Some((broker, _)) = &self.context
+        if let Some(broker) = &self.broker
             && let Ok(routes) = RouteStore::new(broker, vhost).load().await
         {
             relay_task::release_all(routes, self.transports.clone());
@@ -263,9 +247,9 @@ impl Routes {
         spec: RouteSpec,
     ) -> Result<(RouteInfo, watch::Receiver<relay::Progress>), RouteError> {
         spec.authorize(principal)?;
-        spec.check()?;
-        if let Some((broker, _)) = &self.context {
-            spec.authorize_forwarding(broker.shared(), principal)?;
+        spec.check(&self.transports.hooks)?;
+        if let Some(broker) = &self.broker {
+            spec.authorize_forwarding(broker.shared(), principal, &self.transports.hooks)?;
         }
         self.call(principal, &Name::new(spec.vhost())?, |reply| {
             Command::Add(Box::new(spec.normalized()), reply)

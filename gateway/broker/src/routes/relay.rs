@@ -14,7 +14,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 pub use super::cycle::check_relays;
-use super::error::RouteError;
 use super::refused_queue::{RefusedQueue, SetAsideError};
 pub use super::status::{ForwardError, Progress};
 use super::url::RemoteUrl;
@@ -157,7 +156,7 @@ pub struct ConnectHolds {
     pub holds: AckHolds,
 }
 
-/// Runs relays. Register at most one with `inventory::submit!`.
+/// Runs relays.
 #[derive(Debug)]
 pub struct RelayPlugin {
     /// The protocol whose sessions serve the streams of the [`Dialer`].
@@ -172,23 +171,4 @@ pub struct RelayPlugin {
     pub run: fn(Relay) -> Task<bool>,
     /// Unbinds the source's queue, and deletes it if it is empty or the flag is set. Fails if the queue may remain.
     pub release: fn(Source, Dialer, bool) -> Task<Result<(), String>>,
-}
-
-inventory::collect!(RelayPlugin);
-
-impl RelayPlugin {
-    /// Returns the registered plugin.
-    ///
-    /// # Errors
-    /// Fails if this build has none.
-    pub fn find() -> Result<&'static Self, RouteError> {
-        Self::find_for("route", "")
-    }
-
-    /// Like `find`, with an error that names what needs the plugin.
-    pub(super) fn find_for(field: &'static str, value: &str) -> Result<&'static Self, RouteError> {
-        let reason = "this build cannot route to exchanges, other vhosts or other brokers; \
-                      build it with the feature `bundle`";
-        inventory::iter::<Self>.into_iter().next().ok_or_else(|| RouteError::invalid(field, value, reason))
-    }
 }

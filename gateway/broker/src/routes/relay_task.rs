@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::bridge_task::Bridges;
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
+use super::hooks::RouteHooks;
 use super::refused_queue::RefusedQueue;
 use super::relay::{
     Dialer, Location, NO_REFUSED_MESSAGE, PLUGIN_FAILED, Relay, RelayPlugin, Source, Target, Task,
@@ -46,9 +47,10 @@ const RELEASE_ATTEMPTS_MAX: u32 = 12;
 /// How long adding a relay waits for the binding of its queue.
 const BIND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What relays need from the server, once that can provide it.
+/// What routes need from the server. It provides the dialer and the bridges only once it has started.
 #[derive(Clone, Default)]
 pub(super) struct Transports {
+    pub(super) hooks: RouteHooks,
     pub(super) dialer: watch::Sender<Option<Dialer>>,
     pub(super) bridges: watch::Sender<Option<Bridges>>,
 }
@@ -62,7 +64,7 @@ pub(super) fn spawn(
     vhost_tokens: VhostTokens,
     successors: Vec<watch::Receiver<Progress>>,
 ) -> Result<ForwarderHandle, RouteError> {
-    let plugin = RelayPlugin::find_for("route", &route.spec.name())?;
+    let plugin = transports.hooks.relay_for("route", &route.spec.name())?;
     let source = source_of(&route)?;
     let target = target_of(&route)?;
     let vhost = Name::new(route.spec.vhost())?;
@@ -223,12 +225,12 @@ pub(super) async fn wait_until_bound(mut progress: watch::Receiver<Progress>) ->
 
 /// Removes the queue that a deleted route has bound in another vhost or broker. Fails if the queue may remain.
 pub(super) async fn release(route: &StoredRoute, transports: &Transports, force: bool) -> Result<(), String> {
-    if route.spec.is_bridge() {
+    if route.spec.is_bridge(&transports.hooks) {
         let bridges = transports.bridges.borrow().clone().ok_or("the server is starting")?;
         let released = timeout(RELEASE_TIMEOUT, Box::pin(bridges.release(route, force))).await;
         return released.unwrap_or_else(|_| Err("timed out".to_owned()));
     }
-    let plugin = RelayPlugin::find().map_err(|error| error.to_string())?;
+    let plugin = transports.hooks.relay_for("route", "").map_err(|error| error.to_string())?;
     let source = source_of(route).map_err(|error| error.to_string())?;
     let dialer = transports.dialer.borrow().clone().ok_or("the server is starting")?;
     release_source(plugin, source, dialer, force).await
@@ -244,7 +246,7 @@ pub(super) fn release_all(mut routes: Vec<StoredRoute>, transports: Transports) 
                 match release(&route, &transports, true).await {
                     Ok(()) => {}
                     Err(_) if attempt < RELEASE_ATTEMPTS_MAX => routes.push(route),
-                    Err(reason) => warn_of_remaining_queue(&route, &reason),
+                    Err(reason) => warn_of_remaining_queue(&route, &reason, &transports.hooks),
                 }
             }
             if routes.is_empty() {
@@ -255,8 +257,8 @@ pub(super) fn release_all(mut routes: Vec<StoredRoute>, transports: Transports) 
     });
 }
 
-pub(super) fn warn_of_remaining_queue(route: &StoredRoute, reason: &str) {
-    if route.spec.is_bridge() {
+pub(super) fn warn_of_remaining_queue(route: &StoredRoute, reason: &str, hooks: &RouteHooks) {
+    if route.spec.is_bridge(hooks) {
         let route = route.spec.name();
         return tracing::warn!(route, reason, "the subscription of a deleted route may remain");
     }

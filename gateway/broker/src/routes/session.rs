@@ -50,10 +50,6 @@ impl Session {
     }
 
     pub(super) async fn create_endpoints(&mut self, spec: &RouteSpec) -> Result<(), BrokerError> {
-        // Like the remote broker's own clients, a bridge needs no stored topics.
-        if spec.is_bridge() {
-            return Ok(());
-        }
         let target = (!spec.to_predeclared).then(|| spec.target());
         for End { endpoint, is_own, .. } in [Some(spec.source()), target].into_iter().flatten() {
             if is_own && !endpoint.is_pattern() && !matches!(endpoint, Endpoint::Exchange(_)) {

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::bridge::{BridgePlugin, TopicMap};
 use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
-use super::filter;
-use super::relay::{PLUGIN_FAILED, RelayPlugin};
+use super::hooks::RouteHooks;
+use super::relay::PLUGIN_FAILED;
 use super::url::RemoteUrl;
 use crate::access::Principal;
 use crate::limits::ROUTES_MAX;
@@ -39,7 +39,7 @@ pub struct RouteSpec {
     pub from: Endpoint,
     /// The target. Only that of a bridge may be a pattern.
     pub to: Endpoint,
-    /// An expression in the language of the [`FilterPlugin`](super::FilterPlugin).
+    /// An expression in the language of the [filter hook](RouteHooks::filter).
     pub filter: Option<String>,
     /// The remote broker that has the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -111,18 +111,22 @@ impl End<'_> {
         }
     }
 
-    fn check(&self, [field, url_field, key_field]: [&'static str; 3]) -> Result<(), RouteError> {
+    fn check(
+        &self,
+        [field, url_field, key_field]: [&'static str; 3],
+        hooks: &RouteHooks,
+    ) -> Result<(), RouteError> {
         if let Some(url) = self.url {
             let invalid = |reason: String| RouteError::invalid(url_field, &url.to_string(), reason);
             if url.expose().len() > URL_BYTES_MAX {
                 return Err(invalid(format!("expected at most {URL_BYTES_MAX} bytes")));
             }
-            let check = match BridgePlugin::of(url) {
+            let check = match hooks.bridge_for(url) {
                 Some(bridge) => bridge.check_url,
-                None => RelayPlugin::find_for(url_field, &url.to_string())?.check,
+                None => hooks.relay_for(url_field, &url.to_string())?.check,
             };
             let checked = contain("relay", || check(url)).unwrap_or_else(|| Err(PLUGIN_FAILED.to_owned()));
-            checked.map_err(|reason| invalid(reason + &suggest_bridge(url)))?;
+            checked.map_err(|reason| invalid(reason + &suggest_bridge(url, hooks)))?;
         }
         match (self.endpoint, self.key) {
             (Endpoint::Exchange(_), Some(key)) => Ok(Name::new(key).map(drop)?),
@@ -175,11 +179,10 @@ impl End<'_> {
 }
 
 /// Names the schemes of bridges, if no plugin knows that of `url`.
-fn suggest_bridge(url: &RemoteUrl) -> String {
+fn suggest_bridge(url: &RemoteUrl, hooks: &RouteHooks) -> String {
     let has_scheme = |scheme: &str| url.expose().split_once("://").is_some_and(|(own, _)| own == scheme);
-    let is_relay =
-        RelayPlugin::find().is_ok_and(|relay| relay.schemes.iter().any(|(known, _)| has_scheme(known)));
-    match BridgePlugin::find().filter(|_| !is_relay && BridgePlugin::of(url).is_none()) {
+    let is_relay = hooks.relay.is_some_and(|relay| relay.schemes.iter().any(|(known, _)| has_scheme(known)));
+    match hooks.bridge.filter(|_| !is_relay && hooks.bridge_for(url).is_none()) {
         Some(BridgePlugin { schemes: [plain, secure], .. }) => {
             format!("; a bridge takes {plain}:// or {secure}://")
         }
@@ -271,12 +274,12 @@ impl RouteSpec {
     }
 
     /// Returns the URL of the remote broker, if the route is a bridge.
-    pub(super) fn bridge_url(&self) -> Option<&RemoteUrl> {
-        self.from_url.iter().chain(&self.to_url).find(|url| BridgePlugin::of(url).is_some())
+    pub(super) fn bridge_url(&self, hooks: &RouteHooks) -> Option<&RemoteUrl> {
+        self.from_url.iter().chain(&self.to_url).find(|url| hooks.bridge_for(url).is_some())
     }
 
-    pub(super) fn is_bridge(&self) -> bool {
-        self.bridge_url().is_some()
+    pub(super) fn is_bridge(&self, hooks: &RouteHooks) -> bool {
+        self.bridge_url(hooks).is_some()
     }
 
     pub(super) fn topic_map(&self) -> Result<TopicMap, RouteError> {
@@ -318,14 +321,14 @@ impl RouteSpec {
         }
     }
 
-    pub(super) fn check(&self) -> Result<(), RouteError> {
+    pub(super) fn check(&self, hooks: &RouteHooks) -> Result<(), RouteError> {
         self.name.as_deref().map(Name::declared).transpose()?;
-        self.filter.as_deref().map(|text| filter::compile(text, &())).transpose()?;
+        self.filter.as_deref().map(|text| hooks.compile_filter(text)).transpose()?;
         // An endpoint that was not parsed could otherwise be stored but not read back.
         for endpoint in [&self.from, &self.to] {
             endpoint.to_string().parse::<Endpoint>()?;
         }
-        if let Some(plugin) = self.bridge_url().and_then(BridgePlugin::of) {
+        if let Some(plugin) = self.bridge_url(hooks).and_then(|url| hooks.bridge_for(url)) {
             self.check_bridge(plugin)?;
         } else if self.to.is_pattern() {
             return Err(RouteError::invalid(
@@ -334,9 +337,9 @@ impl RouteSpec {
                 "expected a topic without wildcards",
             ));
         }
-        self.source().check(["source", "from_url", "from_key"])?;
-        self.target().check(["target", "to_url", "to_key"])?;
-        self.check_options()
+        self.source().check(["source", "from_url", "from_key"], hooks)?;
+        self.target().check(["target", "to_url", "to_key"], hooks)?;
+        self.check_options(hooks)
     }
 
     fn check_bridge(&self, plugin: &BridgePlugin) -> Result<(), RouteError> {
@@ -360,7 +363,7 @@ impl RouteSpec {
     }
 
     /// Refuses the options that would have no effect.
-    fn check_options(&self) -> Result<(), RouteError> {
+    fn check_options(&self, hooks: &RouteHooks) -> Result<(), RouteError> {
         const ONLY_RELAYS: &str =
             "only a route to or from an exchange, another vhost or another broker takes it";
         let invalid = |field, value: &dyn fmt::Display, reason| {
@@ -395,8 +398,8 @@ impl RouteSpec {
             _ if self.until_empty && self.copies() => {
                 invalid("until_empty", &true, "the source must be a queue")
             }
-            _ if self.is_bridge() => Ok(()),
-            _ => RelayPlugin::find_for("route", &self.name()).map(drop),
+            _ if self.is_bridge(hooks) => Ok(()),
+            _ => hooks.relay_for("route", &self.name()).map(drop),
         }
     }
 
@@ -414,6 +417,7 @@ impl RouteSpec {
         &self,
         shared: &Shared,
         principal: &Principal,
+        hooks: &RouteHooks,
     ) -> Result<(), BrokerError> {
         let source = self.source();
         let target = self.target();
@@ -424,7 +428,7 @@ impl RouteSpec {
             principal.check(Access::Write, Kind::Queue, &refused, &own_vhost)?;
         }
         // The keys of a bridge are the names of its topics, which `authorize` has checked.
-        if target.url.is_some() || self.is_bridge() {
+        if target.url.is_some() || self.is_bridge(hooks) {
             return Ok(());
         }
         let vhost = &Name::new(target.vhost)?;
@@ -442,7 +446,11 @@ impl RouteSpec {
 ///
 /// # Errors
 /// Returns the index and error of the first route that is invalid, reuses a name or closes a cycle.
-pub fn validate(routes: &[RouteSpec], vhosts: &[String]) -> Result<(), (usize, RouteError)> {
+pub fn validate(
+    routes: &[RouteSpec],
+    vhosts: &[String],
+    hooks: &RouteHooks,
+) -> Result<(), (usize, RouteError)> {
     let mut by_vhost: BTreeMap<&str, Vec<RouteSpec>> =
         vhosts.iter().map(|name| (name.as_str(), Vec::new())).collect();
     let principal = Principal::unrestricted(Name::from_static("configuration"));
@@ -450,7 +458,7 @@ pub fn validate(routes: &[RouteSpec], vhosts: &[String]) -> Result<(), (usize, R
         let Some(earlier) = by_vhost.get_mut(spec.vhost()) else {
             return Err(RouteError::invalid("vhost", spec.vhost(), format!("expected one of {vhosts:?}")));
         };
-        spec.check()?;
+        spec.check(hooks)?;
         spec.authorize(&principal)?;
         let spec = spec.normalized();
         if earlier.iter().any(|other| other.name == spec.name) {
@@ -460,7 +468,7 @@ pub fn validate(routes: &[RouteSpec], vhosts: &[String]) -> Result<(), (usize, R
             return Err(TOO_MANY_ROUTES.into());
         }
         Graph::new(&Topology::default(), earlier).check(&spec, None)?;
-        check_relays(earlier.iter().collect(), &spec)?;
+        check_relays(earlier.iter().collect(), &spec, hooks)?;
         earlier.push(spec);
         Ok(())
     };

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use serde::{Deserialize, Serialize};
 
 use super::error::RouteError;
+use super::hooks::RouteHooks;
 use super::spec::RouteSpec;
 use super::status::RouteOrigin;
 use super::url::RemoteUrl;
@@ -87,13 +88,13 @@ impl StoredRoute {
     }
 
     /// Returns whether the route has a queue outside its vhost that collects exactly what `spec` would.
-    pub(super) fn collects_for(&self, spec: &RouteSpec) -> bool {
+    pub(super) fn collects_for(&self, spec: &RouteSpec, hooks: &RouteHooks) -> bool {
         let ours = self.spec.source();
         let theirs = spec.source();
         self.bound_queue.is_some()
             // A bridge decides itself whether its successor still needs the subscription.
-            && !self.spec.is_bridge()
-            && !spec.is_bridge()
+            && !self.spec.is_bridge(hooks)
+            && !spec.is_bridge(hooks)
             && spec.copies()
             && ours.url.map(RemoteUrl::address) == theirs.url.map(RemoteUrl::address)
             && ours.vhost == theirs.vhost

@@ -4,7 +4,6 @@
 //! cancelled. A deleted route from a topic is *draining* until it has forwarded its *backlog*, the events
 //! that it had already queued.
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,8 +12,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::bridge_task;
 use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
-use super::filter;
 use super::forwarder::{Forwarder, ForwarderHandle};
+use super::hooks::RouteHooks;
 use super::relay_task::{self, Transports};
 use super::session::Session;
 use super::spec::{RouteSpec, TOO_MANY_ROUTES};
@@ -99,7 +98,6 @@ pub(super) struct Supervisor {
     /// See [`StoredRoute::site`]. It is taken from a stored bridge, or generated for the first one.
     site: Option<String>,
     is_held: bool,
-    filter_context: Arc<dyn Any + Send + Sync>,
     /// The routes that are not draining, for cycle detection.
     active: watch::Sender<Arc<[RouteSpec]>>,
     vhost_tokens: VhostTokens,
@@ -112,7 +110,6 @@ impl Supervisor {
         vhost: &Name,
         mut configured: Vec<RouteSpec>,
         Startup { obsolete, is_held }: Startup,
-        filter_context: Arc<dyn Any + Send + Sync>,
         transports: &Transports,
     ) -> Result<Self, RouteError> {
         let (active, routes) = watch::channel(Arc::default());
@@ -125,9 +122,8 @@ impl Supervisor {
             transports: transports.clone(),
             site: None,
             is_held,
-            filter_context,
             active,
-            vhost_tokens: VhostTokens::new(routes),
+            vhost_tokens: VhostTokens::new(routes, transports.hooks.clone()),
         };
         let mut removed = Vec::new();
         let mut kept = Vec::new();
@@ -158,8 +154,8 @@ impl Supervisor {
             }
         }
         // The successor of a kept relay waits for `reconcile`, which passes the queue on.
-        let mut configured = pair_with_predecessors(configured, &mut removed);
-        configured.retain(|(spec, _)| !kept.iter().any(|route| route.collects_for(spec)));
+        let mut configured = pair_with_predecessors(configured, &mut removed, &transports.hooks);
+        configured.retain(|(spec, _)| !kept.iter().any(|route| route.collects_for(spec, &transports.hooks)));
         for route in removed.extract_if(.., |route| route.bound_queue.is_none()).collect::<Vec<_>>() {
             supervisor.drain(route).await?;
         }
@@ -212,6 +208,10 @@ impl Supervisor {
         sender
     }
 
+    fn hooks(&self) -> &RouteHooks {
+        &self.transports.hooks
+    }
+
     async fn release(&mut self) -> Result<(), RouteError> {
         if !std::mem::take(&mut self.is_held) {
             return Ok(());
@@ -229,7 +229,12 @@ impl Supervisor {
     }
 
     async fn create_endpoints(&self, session: &mut Session, spec: &RouteSpec) -> Result<(), BrokerError> {
-        if self.is_held { Ok(()) } else { session.create_endpoints(spec).await }
+        // Like the remote broker's own clients, a bridge needs no stored topics.
+        if self.is_held || spec.is_bridge(self.hooks()) {
+            Ok(())
+        } else {
+            session.create_endpoints(spec).await
+        }
     }
 
     /// Removes, replaces and adds routes to match the configuration, while clients publish.
@@ -252,7 +257,7 @@ impl Supervisor {
         }
         let mut result = Ok(());
         configured.retain(|spec| !self.active.borrow().contains(spec));
-        for (spec, predecessor) in pair_with_predecessors(configured, &mut stopped) {
+        for (spec, predecessor) in pair_with_predecessors(configured, &mut stopped, self.hooks()) {
             result = result.and(self.add(spec, RouteOrigin::Config, predecessor.as_ref()).await.map(drop));
             stopped.extend(predecessor.filter(|route| !self.routes.contains_key(&route.id)));
         }
@@ -292,8 +297,9 @@ impl Supervisor {
     /// Stops and returns the draining relay of the same name whose queue `spec` can continue. That relay's own
     /// password may no longer work.
     async fn stop_predecessor(&mut self, spec: &RouteSpec) -> Option<StoredRoute> {
-        let is_predecessor =
-            |old: &StoredRoute| old.draining && old.spec.name == spec.name && old.collects_for(spec);
+        let is_predecessor = |old: &StoredRoute| {
+            old.draining && old.spec.name == spec.name && old.collects_for(spec, self.hooks())
+        };
         let id = self.routes.values().find(|route| is_predecessor(&route.stored))?.stored.id;
         let RunningRoute { stored, forwarder } = self.routes.remove(&id)?;
         forwarder.stop().await;
@@ -316,12 +322,12 @@ impl Supervisor {
             None => {}
         }
         if let Some(text) = &spec.filter {
-            filter::compile(text, &*self.filter_context)?;
+            self.hooks().compile_filter(text)?;
         }
         let mut session = Session::open(&self.broker, &spec)?;
         Graph::new(&session.shared().topology.load(), &self.active.borrow()).check(&spec, None)?;
         let running = self.routes.values().filter(|route| !route.stored.draining && !route.is_finished());
-        check_relays(running.map(|route| &route.stored.spec).collect(), &spec)?;
+        check_relays(running.map(|route| &route.stored.spec).collect(), &spec, self.hooks())?;
         // A relay is checked when it has connected.
         if !spec.is_relay() {
             self.vhost_tokens.check(&spec)?;
@@ -356,7 +362,7 @@ impl Supervisor {
         };
         let has_new_queue = predecessor.is_none();
         let new_site = || format!("{:016x}", rand::random::<u64>());
-        let site = spec.is_bridge().then(|| self.site.get_or_insert_with(new_site).clone());
+        let site = spec.is_bridge(self.hooks()).then(|| self.site.get_or_insert_with(new_site).clone());
         let route = StoredRoute {
             id,
             spec,
@@ -413,7 +419,9 @@ impl Supervisor {
                 is_done |= stored.has_new_queue && progress.borrow().is_unbound;
                 match relay_task::release(&stored, &self.transports, force).await {
                     Ok(()) => is_done = true,
-                    Err(reason) if is_done => relay_task::warn_of_remaining_queue(&stored, &reason),
+                    Err(reason) if is_done => {
+                        relay_task::warn_of_remaining_queue(&stored, &reason, self.hooks());
+                    }
                     Err(_) => {}
                 }
             }
@@ -460,7 +468,7 @@ impl Supervisor {
         let store = self.store.clone();
         let forwarder = if self.is_held {
             Ok(ForwarderHandle::idle(None))
-        } else if stored.spec.is_bridge() {
+        } else if stored.spec.is_bridge(self.hooks()) {
             bridge_task::spawn(route, session, store, self.transports.bridges.subscribe())
         } else if stored.spec.is_relay() {
             relay_task::spawn(
@@ -472,7 +480,7 @@ impl Supervisor {
                 self.successors(&stored),
             )
         } else {
-            Forwarder::spawn(route, session, store, self.active.subscribe(), &*self.filter_context)
+            Forwarder::spawn(route, session, store, self.active.subscribe(), self.hooks())
         };
         let forwarder = forwarder.unwrap_or_else(|error| {
             tracing::error!(vhost = %self.vhost, route = stored.spec.name(), %error, "cannot start a route");
@@ -551,14 +559,15 @@ impl Supervisor {
 fn pair_with_predecessors(
     specs: Vec<RouteSpec>,
     obsolete: &mut Vec<StoredRoute>,
+    hooks: &RouteHooks,
 ) -> Vec<(RouteSpec, Option<StoredRoute>)> {
     let mut pairs: Vec<(RouteSpec, Option<StoredRoute>)> =
         specs.into_iter().map(|spec| (spec, None)).collect();
     for any_name in [false, true] {
         for (spec, predecessor) in pairs.iter_mut().filter(|(_, predecessor)| predecessor.is_none()) {
-            let index = obsolete
-                .iter()
-                .position(|route| route.collects_for(spec) && (any_name || route.spec.name == spec.name));
+            let index = obsolete.iter().position(|route| {
+                route.collects_for(spec, hooks) && (any_name || route.spec.name == spec.name)
+            });
             *predecessor = index.map(|index| obsolete.remove(index));
         }
     }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::cycle::check_relays_with;
 use super::error::RouteError;
+use super::hooks::RouteHooks;
 use super::relay::Locator;
 use super::spec::{End, RouteSpec};
 use super::store::StoredRoute;
@@ -22,11 +23,12 @@ pub(super) struct VhostTokens {
     located: Arc<Mutex<Located>>,
     /// The vhost's routes that are not draining.
     active: watch::Receiver<Arc<[RouteSpec]>>,
+    hooks: RouteHooks,
 }
 
 impl VhostTokens {
-    pub(super) fn new(active: watch::Receiver<Arc<[RouteSpec]>>) -> Self {
-        Self { located: Arc::default(), active }
+    pub(super) fn new(active: watch::Receiver<Arc<[RouteSpec]>>, hooks: RouteHooks) -> Self {
+        Self { located: Arc::default(), active, hooks }
     }
 
     /// Returns the function to which a relay reports its tokens. Call [`Self::forget`] when it has ended.
@@ -65,6 +67,6 @@ impl VhostTokens {
         };
         let mut routes: Vec<_> = active.iter().filter(|route| !route.is_relay()).collect();
         routes.extend(located.values().map(|(route, _)| route));
-        check_relays_with(routes, spec, &is_alias)
+        check_relays_with(routes, spec, &self.hooks, &is_alias)
     }
 }

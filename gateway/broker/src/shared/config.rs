@@ -7,6 +7,7 @@ use crate::trace::Tracer;
 use crate::types::arguments::QueueType;
 use crate::types::external::ExternalTopics;
 use crate::types::headers::HeaderTable;
+use crate::types::job_message::JobResultCodec;
 use crate::types::name::Name;
 use crate::types::schema::SchemaCompiler;
 
@@ -39,8 +40,10 @@ impl Default for Config {
 /// The functions through which a broker uses the crates above it. They can run on the shard, and must not block.
 #[derive(Clone, Default)]
 pub struct Hooks {
-    /// Reads the headers of each protocol's frames.
+    /// Reads and edits the headers of each protocol's frames.
     pub headers: HeaderTable,
+    /// Converts between job results and replies.
+    pub job_results: JobResultCodec,
     /// Compiles the stored schemas. A broker that has some does not start without it.
     pub schema_compiler: Option<SchemaCompiler>,
     /// Records the spans of sampled messages.

@@ -53,6 +53,7 @@ use crate::types::error::BrokerError;
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::history::RemovedEvents;
+use crate::types::job_message::JobResultCodec;
 use crate::types::kv::KvWrite;
 use crate::types::name::Name;
 use crate::types::refusals::LimitRefusals;
@@ -85,6 +86,7 @@ pub(crate) struct Shared {
     pub(crate) body_bytes_max: usize,
     /// Reads the headers of each protocol's frames.
     pub(crate) headers: HeaderTable,
+    pub(crate) job_results: JobResultCodec,
     /// The vhosts of the initial topology: those that are served at startup, and those that have stored data.
     pub(crate) vhosts: Vec<Name>,
     pub(crate) served_vhosts: ServedVhosts,
@@ -181,6 +183,7 @@ impl Shared {
             limits,
             body_bytes_max,
             headers: hooks.headers,
+            job_results: hooks.job_results,
             vhosts,
             served_vhosts,
             generation,

@@ -5,7 +5,6 @@ pub(crate) mod redaction;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::LazyLock;
 
 use framegate_frame::Frame;
 
@@ -23,18 +22,47 @@ pub type HeadersFn = fn(&Frame, &mut dyn FnMut(&str, HeaderValue<'_>));
 /// [`HeaderTable::read`] omits the first.
 pub const JSON_HEADER_PREFIX: &str = "\0json:";
 
-/// Header readers by adaptor name. A frame's private attribute identifies its adaptor.
+/// Reads and edits the headers of each adaptor. A frame's private attribute identifies its adaptor.
+///
+/// Clones are cheap, because most connections keep a table.
 #[derive(Debug, Clone, Default)]
-pub struct HeaderTable {
-    /// Shared, because most connections keep a table.
-    by_adaptor: Arc<HashMap<&'static str, HeadersFn>>,
+pub struct HeaderTable(Arc<Functions>);
+
+#[derive(Debug, Clone, Default)]
+struct Functions {
+    readers: HashMap<&'static str, HeadersFn>,
+    editors: Vec<(&'static str, UserHeaderFn)>,
+    deaths: Option<DeathHeaders>,
 }
 
 impl HeaderTable {
     /// Creates a table from adaptor names and their header readers.
     #[must_use]
     pub fn new(entries: impl IntoIterator<Item = (&'static str, HeadersFn)>) -> Self {
-        Self { by_adaptor: Arc::new(entries.into_iter().collect()) }
+        Self(Arc::new(Functions { readers: entries.into_iter().collect(), ..Functions::default() }))
+    }
+
+    /// Sets the header editors, by adaptor name.
+    #[must_use]
+    pub fn with_editors(mut self, editors: Vec<(&'static str, UserHeaderFn)>) -> Self {
+        Arc::make_mut(&mut self.0).editors = editors;
+        self
+    }
+
+    /// Sets the readers of dead-letter histories and annotations.
+    #[must_use]
+    pub fn with_deaths(mut self, deaths: Option<DeathHeaders>) -> Self {
+        Arc::make_mut(&mut self.0).deaths = deaths;
+        self
+    }
+
+    pub(crate) fn editor(&self, adaptor: &str) -> Option<UserHeaderFn> {
+        self.0.editors.iter().find(|(name, _)| *name == adaptor).map(|(_, editor)| *editor)
+    }
+
+    pub(crate) fn read_deaths(&self, frame: &Frame) -> Option<Vec<Death>> {
+        let deaths = self.0.deaths?;
+        contain("header reader", || (deaths.read)(frame))?
     }
 
     /// Calls `visit` for each header of `frame`. If the frame has no registered adaptor, its extension
@@ -54,8 +82,8 @@ impl HeaderTable {
         envelope: &Envelope,
         visit: &mut dyn FnMut(&str, HeaderValue<'_>),
     ) {
-        for plugin in inventory::iter::<DeathHeaderPlugin> {
-            (plugin.annotations)(envelope, visit);
+        if let Some(deaths) = self.0.deaths {
+            (deaths.annotations)(envelope, visit);
         }
         self.read(frame, visit);
     }
@@ -68,7 +96,7 @@ impl HeaderTable {
 
     /// Like [`Self::read`], but includes the names with [`JSON_HEADER_PREFIX`].
     pub(crate) fn read_for_routing(&self, frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
-        if let Some(read) = frame.private().and_then(|(adaptor, _)| self.by_adaptor.get(adaptor)) {
+        if let Some(read) = frame.private().and_then(|(adaptor, _)| self.0.readers.get(adaptor)) {
             return read(frame, visit);
         }
         for (name, value) in frame.attrs() {
@@ -83,70 +111,21 @@ impl HeaderTable {
 
 /// Returns an adaptor's private attribute without the headers whose names the function selects, and with the header
 /// `framegateuser` if a user is given. Returns `None` if the attribute is malformed.
-pub type UserHeaderFn = fn(&[u8], fn(&str) -> bool, Option<&str>) -> Option<Vec<u8>>;
-
-/// Lets the broker edit the headers in an adaptor's private attribute: it sets the publisher's identity, and removes
-/// `baggage` and `tracestate` for untrusted readers.
 ///
-/// The attribute must hold header names as plain text, apart from escapes that start with a backslash. Without
-/// this plugin, the identity is only an attribute, and a message that must lose a header loses its private attribute.
-#[derive(Debug, Clone, Copy)]
-pub struct UserHeaderPlugin {
-    adaptor: &'static str,
-    replace: UserHeaderFn,
-    is_active: fn() -> bool,
-}
-
-inventory::collect!(UserHeaderPlugin);
-
-impl UserHeaderPlugin {
-    /// Creates the descriptor, to be passed to `inventory::submit!`.
-    #[must_use]
-    pub const fn new(adaptor: &'static str, replace: UserHeaderFn) -> Self {
-        Self { adaptor, replace, is_active: || true }
-    }
-
-    /// Makes the descriptor of a bundled adaptor give way when an outside plugin replaces that adaptor.
-    #[must_use]
-    pub const fn with_condition(self, is_active: fn() -> bool) -> Self {
-        Self { is_active, ..self }
-    }
-
-    pub(crate) fn find(adaptor: &str) -> Option<UserHeaderFn> {
-        // A condition searches the whole plugin registry, which is too slow for every message. Its result is
-        // fixed at link time.
-        static ACTIVE: LazyLock<Vec<&UserHeaderPlugin>> = LazyLock::new(|| {
-            inventory::iter::<UserHeaderPlugin>.into_iter().filter(|plugin| (plugin.is_active)()).collect()
-        });
-        ACTIVE.iter().find(|plugin| plugin.adaptor == adaptor).map(|plugin| plugin.replace)
-    }
-}
+/// With it, the broker sets the publisher's identity, and removes `baggage` and `tracestate` for untrusted readers. The
+/// attribute must hold header names as plain text, apart from escapes that start with a backslash. Without this
+/// function, the identity is only an attribute, and a message that must lose a header loses its private attribute.
+pub type UserHeaderFn = fn(&[u8], fn(&str) -> bool, Option<&str>) -> Option<Vec<u8>>;
 
 type AnnotationsFn = fn(&Envelope, &mut dyn FnMut(&str, HeaderValue<'_>));
 
-/// Reads why a message has failed: the dead-letter history that another broker has written into the headers of a
-/// relayed message, and the annotations that consumers have added.
+/// Reads why a message has failed.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
-pub struct DeathHeaderPlugin {
-    read: fn(&Frame) -> Option<Vec<Death>>,
-    annotations: AnnotationsFn,
-}
-
-inventory::collect!(DeathHeaderPlugin);
-
-impl DeathHeaderPlugin {
-    /// Creates the descriptor, to be passed to `inventory::submit!`.
-    #[must_use]
-    pub const fn new(read: fn(&Frame) -> Option<Vec<Death>>, annotations: AnnotationsFn) -> Self {
-        Self { read, annotations }
-    }
-
-    pub(crate) fn read(frame: &Frame) -> Option<Vec<Death>> {
-        inventory::iter::<Self>
-            .into_iter()
-            .find_map(|plugin| contain("header reader", || (plugin.read)(frame))?)
-    }
+pub struct DeathHeaders {
+    /// Reads the dead-letter history that another broker has written into the headers of a relayed message.
+    pub read: fn(&Frame) -> Option<Vec<Death>>,
+    /// Visits the annotations that consumers have added.
+    pub annotations: AnnotationsFn,
 }
 
 /// Returns the refusal of a message on whose headers its adaptor has panicked.
@@ -172,8 +151,6 @@ pub(crate) fn property(frame: &Frame, property: HashProperty) -> Option<String> 
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
     use framegate_frame::{FrameKind, Limits};
 
     use super::*;
@@ -181,23 +158,6 @@ mod tests {
     fn read_one_and_panic(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
         visit("first", HeaderValue::Null);
         panic!("injected");
-    }
-
-    static CHECKS: AtomicUsize = AtomicUsize::new(0);
-
-    fn count_check() -> bool {
-        CHECKS.fetch_add(1, Ordering::Relaxed);
-        true
-    }
-
-    inventory::submit! { UserHeaderPlugin::new("counted", |_, _, _| None).with_condition(count_check) }
-    inventory::submit! { UserHeaderPlugin::new("replaced", |_, _, _| None).with_condition(|| false) }
-
-    #[test]
-    fn the_condition_of_a_user_header_plugin_is_checked_once() {
-        let found = ["counted", "replaced", "counted"].map(|name| UserHeaderPlugin::find(name).is_some());
-        assert_eq!(found, [true, false, true]);
-        assert_eq!(CHECKS.load(Ordering::Relaxed), 1);
     }
 
     #[test]

@@ -55,17 +55,19 @@ type Payload = (&'static str, Bytes);
 
 /// Converts between job results, which are opaque to the broker, and the payloads of replies.
 ///
-/// The protocol that defines the format of results registers one with `inventory::submit!`. Without it, the
-/// bytes pass unchanged. The functions run on the shard and must not block. If one panics, the bytes pass
-/// unchanged too.
+/// The protocol that defines the format of results provides it. The default passes the bytes unchanged, and so does a
+/// function that panics.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct JobResultCodec {
     to_reply: fn(JobOutcome<'_>) -> Payload,
     from_reply: fn(&Frame) -> Bytes,
 }
 
-inventory::collect!(JobResultCodec);
+impl Default for JobResultCodec {
+    fn default() -> Self {
+        Self::new(opaque, Frame::data_bytes)
+    }
+}
 
 impl JobResultCodec {
     /// Creates a codec. `to_reply` returns a media type and data. `from_reply` returns a result, or no bytes
@@ -73,11 +75,6 @@ impl JobResultCodec {
     #[must_use]
     pub const fn new(to_reply: fn(JobOutcome<'_>) -> Payload, from_reply: fn(&Frame) -> Bytes) -> Self {
         Self { to_reply, from_reply }
-    }
-
-    /// Returns the registered codec, or one that passes bytes unchanged.
-    pub(crate) fn registered() -> Self {
-        inventory::iter::<Self>.into_iter().next().copied().unwrap_or(Self::new(opaque, Frame::data_bytes))
     }
 
     pub(crate) fn encode(self, outcome: JobOutcome<'_>) -> Payload {

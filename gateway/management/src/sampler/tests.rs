@@ -2,13 +2,13 @@
 
 use std::sync::OnceLock;
 
-use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::internal::broker_hooks;
 use framegate_adaptor_api::{Adaptors, Client, HttpContext, ServerState, UnfinishedBudget, Views};
 use framegate_broker::feed::From;
-use framegate_broker::routes::RouteSpec;
+use framegate_broker::routes::{RouteHooks, RouteSpec};
 use framegate_broker::{
-    BindTarget, BindingSpec, Config, Consume, ConsumerId, Define, Effect, Fetch, GroupSpec, Hooks, Member,
-    Publish, QueueSpec, Reply, Request, RequestId, Subscribe, TopicSpec,
+    BindTarget, BindingSpec, Config, Consume, ConsumerId, Define, Effect, Fetch, GroupSpec, Member, Publish,
+    QueueSpec, Reply, Request, RequestId, Subscribe, TopicSpec,
 };
 use framegate_frame::{Frame, FrameKind};
 use framegate_storage_memory::MemoryStore;
@@ -37,17 +37,9 @@ impl Shard {
         let adaptors = Adaptors::collect().unwrap();
         let vhosts = vec![name("/")];
         let store = Arc::new(MemoryStore::new());
-        let headers = adaptors.headers().clone();
-        let broker = Broker::start(
-            store,
-            Config {
-                vhosts: vhosts.clone(),
-                hooks: Hooks { headers, ..Hooks::default() },
-                ..Config::default()
-            },
-        )
-        .unwrap();
-        let routes = Routes::start_with(&broker, &vhosts, &[], Arc::new(Converter::default())).await.unwrap();
+        let config = Config { hooks: broker_hooks(&adaptors), ..Config::default() };
+        let broker = Broker::start(store, config).unwrap();
+        let routes = Routes::start(&broker, &vhosts, &[], RouteHooks::default()).await.unwrap();
         let state = ServerState::default();
         state.get_or_init(|| routes);
         let management = Management::new(&HttpContext {

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use framegate_adaptor_api::internal::route_hooks;
+use framegate_adaptor_api::payload::Converter;
 use framegate_broker::Name;
 use framegate_management::internal::{checked_scopes, vhost_of_scope};
 
@@ -317,7 +319,8 @@ fn check_identity(
 }
 
 fn check_routes(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
-    framegate_broker::routes::validate(&config.routes, &config.vhosts).map_err(|(index, error)| {
+    let hooks = route_hooks(Converter::default());
+    framegate_broker::routes::validate(&config.routes, &config.vhosts, &hooks).map_err(|(index, error)| {
         let route = &config.routes[index];
         let detail = if route.vhost.as_ref().is_some_and(|vhost| !config.vhosts.contains(vhost)) {
             format!("{error}; {LIST_THE_VHOST}")

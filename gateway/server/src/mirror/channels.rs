@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::internal::MirrorChannel;
+use framegate_adaptor_api::internal::{BrokerHooks, MirrorChannel};
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_broker::mirror::{Channel, serve_feeds, serve_requests};
 use futures_util::future::join;
@@ -79,10 +79,12 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, peer: &st
             Kind::Clients => clients::serve(node, shard, peer, channel).await,
             Kind::Requests => {
                 let users = Arc::clone(&node.users);
-                let context = Arc::new(shard.context().clone());
+                let context = shard.context().clone();
+                let restore = BrokerHooks::collect().member_filter;
+                let restore = Box::new(move |text: &str| restore?(text, &context));
                 let find_login = Box::new(move |reference: &str| users.find_login(reference));
                 let admit = |version: u64| (version == node.users_version()).then(|| shard.work_guard());
-                serve_requests(shard.broker(), context, find_login, &admit, shard.draining(), channel).await;
+                serve_requests(shard.broker(), restore, find_login, &admit, shard.draining(), channel).await;
             }
             Kind::Protocol(ends) => (ends.serve)(shard.context(), channel).await,
         }

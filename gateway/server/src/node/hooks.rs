@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use framegate_adaptor_api::Adaptors;
+use framegate_adaptor_api::internal::broker_hooks;
 use framegate_broker::{Hooks, QueueType};
 use framegate_management::identity::Identity;
 use framegate_management::internal::SCHEMA_COMPILER;
@@ -11,7 +12,7 @@ use crate::otlp::SpanExporter;
 
 /// Returns the hooks that read messages and stored data, which mirrors and offline commands need too.
 pub(crate) fn for_data(adaptors: &Adaptors) -> Hooks {
-    Hooks { headers: adaptors.headers().clone(), schema_compiler: Some(SCHEMA_COMPILER), ..Hooks::default() }
+    Hooks { schema_compiler: Some(SCHEMA_COMPILER), ..broker_hooks(adaptors) }
 }
 
 /// Returns the hooks of the shards that a node owns.

@@ -8,13 +8,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Endpoint;
+use framegate_adaptor_api::internal::BrokerHooks;
 use framegate_adaptor_api::sharding::{Handshake, resume_stream};
 use framegate_adaptor_api::{
     Authenticator, Credentials, DriverDeps, HttpContext, LoginError, Protocol, Serve, SessionContext, task,
 };
 use framegate_broker::routes::Routes;
-use framegate_broker::routes::bridge::BridgePlugin;
-use framegate_broker::routes::relay::{ConnectHolds, Dialer, LISTENER, RelayPlugin, Stream, USER};
+use framegate_broker::routes::relay::{ConnectHolds, Dialer, LISTENER, Stream, USER};
 use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::io::duplex;
@@ -38,11 +38,9 @@ pub(super) fn dialer(node: &Arc<Node>) -> Dialer {
 
 /// Lets the bridges of a shard connect to their remote brokers.
 pub(super) fn start_bridges(node: &Node, routes: &Routes, template: &HttpContext) {
-    let Some(plugin) = BridgePlugin::find() else { return };
+    let Some((plugin, start)) = BrokerHooks::collect().bridges else { return };
     let context = HttpContext { settings: node.session_settings(plugin.protocol), ..template.clone() };
-    if let Some(runner) = (plugin.start)(&context) {
-        routes.set_bridge_runner(runner);
-    }
+    routes.set_bridge_runner(start(&context));
 }
 
 async fn dial(node: Weak<Node>, vhost: Name) -> Result<Box<dyn Stream>, String> {
@@ -64,7 +62,7 @@ async fn dial(node: Weak<Node>, vhost: Name) -> Result<Box<dyn Stream>, String> 
 
 /// Serves a relay's connection until it closes.
 pub(crate) async fn serve(node: &Node, shard: &LocalShard, stream: Box<dyn Io>) {
-    let Some(protocol) = RelayPlugin::find().ok().and_then(|relay| Protocol::find(relay.protocol)) else {
+    let Some(protocol) = BrokerHooks::collect().relay.and_then(|relay| Protocol::find(relay.protocol)) else {
         return;
     };
     let open = protocol.mounts.iter().find_map(|mount| match mount.serve {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::http::EngineTopics;
-use framegate_adaptor_api::internal::start_task;
+use framegate_adaptor_api::internal::{route_hooks, start_task};
 use framegate_adaptor_api::sharding::FailedLogin;
 use framegate_adaptor_api::{HttpContext, ServerState, Views, task, webhook};
 use framegate_bridge::Bridges;
@@ -84,10 +84,10 @@ impl LocalShard {
         task::spawn(async move { until_signalled(&mut on_stop, batches).await });
         // Announce before serving, so that `broker.started` is the first event.
         broker.announce(node.addresses.clone());
-        let converter = Arc::new(adaptors.converter().clone());
+        let hooks = route_hooks(adaptors.converter().clone());
         // Routes create their queues with the default type that is stored for the vhost.
         ShardIdentity::load(node, index, &broker).await?;
-        let routes = start_routes(node, index, &broker, &state, converter, draining.subscribe()).await?;
+        let routes = start_routes(node, index, &broker, &state, hooks, draining.subscribe()).await?;
         routes.set_dialer(relays::dialer(node));
         let identity = ShardIdentity::start(node, index, &broker, Arc::clone(&routes), &state).await?;
         Arc::clone(&identity).follow(stopped.subscribe());

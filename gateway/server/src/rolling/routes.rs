@@ -3,13 +3,12 @@
 //! A route that is removed misses the events that are published until it is added again. An owner therefore
 //! adds its own routes at once, but keeps the others until its standbys have the same routes as it has.
 
-use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::{ServerState, task};
 use framegate_broker::Broker;
-use framegate_broker::routes::{RouteError, Routes};
+use framegate_broker::routes::{RouteError, RouteHooks, Routes};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +27,7 @@ pub(crate) async fn start_routes(
     index: u16,
     broker: &Broker,
     state: &ServerState,
-    filter_context: Arc<dyn Any + Send + Sync>,
+    hooks: RouteHooks,
     mut draining: watch::Receiver<bool>,
 ) -> Result<Arc<Routes>, FatalError> {
     let vhosts = node.config.vhosts_of(index);
@@ -39,9 +38,9 @@ pub(crate) async fn start_routes(
     // A route would create the queues of the definitions without their arguments.
     let is_held = !*imported.borrow();
     let routes = match (is_held, keeps) {
-        (true, _) => Routes::start_held(broker, &vhosts, configured, filter_context, keeps).await,
-        (false, true) => Routes::start_keeping(broker, &vhosts, configured, filter_context).await,
-        (false, false) => Routes::start_with(broker, &vhosts, configured, filter_context).await,
+        (true, _) => Routes::start_held(broker, &vhosts, configured, hooks, keeps).await,
+        (false, true) => Routes::start_keeping(broker, &vhosts, configured, hooks).await,
+        (false, false) => Routes::start(broker, &vhosts, configured, hooks).await,
     };
     let routes = routes.map_err(failed)?;
     let routes = state.get_or_init(|| routes);

@@ -11,6 +11,8 @@
 
 use std::collections::HashSet;
 
+use framegate_adaptor_api::internal::route_hooks;
+use framegate_adaptor_api::payload::Converter;
 use framegate_broker::routes::relay::{ROUTES_MAX, check_relays};
 use framegate_broker::routes::{Endpoint, RemoteUrl, RouteOrigin, RouteSpec, RouteState, Routes, validate};
 use framegate_broker::{Name, Principal};
@@ -94,11 +96,12 @@ pub(super) async fn import(
             _ => existing.push(route.spec),
         }
     }
+    let hooks = route_hooks(Converter::default());
     for shovel in shovels {
         let name = shovel["name"].as_str().unwrap_or_default();
         let mut notes = Vec::new();
         let route = convert(name, vhost, Fields(&shovel["value"]), &mut notes).and_then(|spec| {
-            validate(std::slice::from_ref(&spec), &[vhost.to_string()])
+            validate(std::slice::from_ref(&spec), &[vhost.to_string()], &hooks)
                 .map_err(|(_, error)| error.to_string())?;
             check_streams(&spec, streams)?;
             match existing.iter().find(|route| route.name == spec.name) {
@@ -111,7 +114,8 @@ pub(super) async fn import(
                     return Err(format!("a vhost has at most {ROUTES_MAX} routes"));
                 }
                 None => {
-                    check_relays(existing.iter().collect(), &spec).map_err(|error| error.to_string())?;
+                    check_relays(existing.iter().collect(), &spec, &hooks)
+                        .map_err(|error| error.to_string())?;
                     existing.push(spec.clone());
                 }
             }

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use framegate_broker::{
-    AMQ_TOPIC, BindTarget, BindingSpec, Broker, Config, Define, Hooks, Name, Principal, Publish, Query,
-    QueueSpec, Reply, Request,
+    AMQ_TOPIC, BindTarget, BindingSpec, Broker, Config, Define, Name, Principal, Publish, Query, QueueSpec,
+    Reply, Request,
 };
 use framegate_frame::{Frame, FrameKind, Limits, names};
 use framegate_storage_memory::MemoryStore;
@@ -24,6 +24,7 @@ use super::report::preview;
 use super::scenario::{Exchange, Scenario};
 use crate::connections::Transport;
 use crate::driver::loopback;
+use crate::plugin::broker_hooks::broker_hooks;
 use crate::testing::session_context;
 use crate::{
     Authenticator, Credentials, DriverDeps, DriverMetrics, LoginError, MessageFormat, Serve, SessionContext,
@@ -72,7 +73,7 @@ impl<'a> Rig<'a> {
             .map_err(|error| error.to_string())?;
         let config = Config {
             vhosts: vec![context.vhost.clone()],
-            hooks: Hooks { headers: context.headers.clone(), ..Hooks::default() },
+            hooks: broker_hooks(&context.adaptors),
             ..Config::default()
         };
         let broker =

@@ -1,6 +1,5 @@
 //! The requests that a mirror can send to the owner.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use crate::shared::UserQuery;
@@ -11,25 +10,8 @@ use crate::types::ids::{ConsumerId, RequestId};
 use crate::types::name::Name;
 use crate::types::request::{Answer, Consume, Credit, Define, Publish, Query, Request, Settle};
 
-type RestoreFilter = fn(&str, &dyn Any) -> Option<Arc<dyn Filter>>;
-
-/// Rebuilds the filter of a group member from its [`Filter::export`]. Register it with `inventory::submit!`.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct MemberFilterPlugin {
-    restore: RestoreFilter,
-}
-
-inventory::collect!(MemberFilterPlugin);
-
-impl MemberFilterPlugin {
-    /// Creates the descriptor. `restore` also gets the context of [`serve_requests`](super::serve_requests), and
-    /// returns `None` for the text of another plugin.
-    #[must_use]
-    pub const fn new(restore: RestoreFilter) -> Self {
-        Self { restore }
-    }
-}
+/// Rebuilds the filter of a group member from its [`Filter::export`]. Returns `None` for a text that it does not know.
+pub type RestoreFilter = dyn Fn(&str) -> Option<Arc<dyn Filter>> + Send + Sync;
 
 /// The subset of [`Request`] that WebSocket sessions use.
 pub(super) enum Call {
@@ -98,13 +80,13 @@ impl Call {
     }
 
     /// Fails with `NotSupported` if no plugin of this node knows a member's filter.
-    pub(super) fn into_request(self, context: &dyn Any) -> Result<Request, BrokerError> {
+    pub(super) fn into_request(self, restore: &RestoreFilter) -> Result<Request, BrokerError> {
         Ok(match self {
             Self::Publish(publish) => Request::Publish(publish),
             Self::Atomic(parts) => Request::Atomic(parts.into_iter().map(Request::Publish).collect()),
             Self::Consume(consume) => Request::Consume(consume),
             Self::ConsumeGroup { consume, group, name, filter } => {
-                let filter = filter.map(|text| restore_filter(&text, context)).transpose()?;
+                let filter = filter.map(|text| restore_filter(&text, restore)).transpose()?;
                 Request::ConsumeGroup(consume, Member { name, filter, ..Member::of(group) })
             }
             Self::Mailbox(consumer, prefix) => Request::Mailbox { consumer, prefix },
@@ -138,10 +120,8 @@ impl Call {
     }
 }
 
-fn restore_filter(text: &str, context: &dyn Any) -> Result<Arc<dyn Filter>, BrokerError> {
-    let filter = inventory::iter::<MemberFilterPlugin>
-        .into_iter()
-        .find_map(|plugin| contain("group filter", || (plugin.restore)(text, context))?);
+fn restore_filter(text: &str, restore: &RestoreFilter) -> Result<Arc<dyn Filter>, BrokerError> {
+    let filter = contain("group filter", || restore(text)).flatten();
     let filter = filter.ok_or(BrokerError::NotSupported { what: "this filter of a group member" })?;
     Ok(Arc::new(DropGuard::new(filter)))
 }
@@ -150,15 +130,9 @@ fn restore_filter(text: &str, context: &dyn Any) -> Result<Arc<dyn Filter>, Brok
 mod tests {
     use super::*;
 
-    fn restore(text: &str, _: &dyn Any) -> Option<Arc<dyn Filter>> {
-        assert_ne!(text, "faulty", "injected");
-        None
-    }
-
-    inventory::submit! { MemberFilterPlugin::new(restore) }
-
     #[test]
     fn a_panic_while_restoring_a_filter_refuses_its_member() {
-        assert!(matches!(restore_filter("faulty", &()), Err(BrokerError::NotSupported { .. })));
+        let restored = restore_filter("faulty", &|_| panic!("injected"));
+        assert!(matches!(restored, Err(BrokerError::NotSupported { .. })));
     }
 }

@@ -24,7 +24,7 @@ mod publish_server;
 #[cfg(test)]
 mod tests;
 
-pub use self::call::MemberFilterPlugin;
+pub use self::call::RestoreFilter;
 pub(super) use self::clients::Requests;
 pub use self::owner::{FindLogin, serve_requests};
 pub use self::publish_queue::{Attempt, attempt_publish};

@@ -1,6 +1,5 @@
 //! The owner's side: runs a connection, on a task of its own, for each client of another node that needs one.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 use std::future::pending;
@@ -16,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::call::Call;
+use super::call::{Call, RestoreFilter};
 use super::encoding::{decode, encode};
 use super::message::{PublishBatch, ToMirror, ToOwner, UserPages};
 use super::publish_server::{self, AdmitPublishes};
@@ -41,7 +40,7 @@ pub type FindLogin = Box<dyn Fn(&str) -> Result<Option<Principal>, Revocation> +
 
 /// What the owner's node provides for all clients.
 struct Host {
-    filter_context: Arc<dyn Any + Send + Sync>,
+    restore_filter: Box<RestoreFilter>,
     find_login: FindLogin,
     fence: Fence,
 }
@@ -50,17 +49,16 @@ type Context = Arc<Host>;
 type Submission = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
 
 /// Serves the connections of one node until the channel ends. That, or dropping the future, closes them and
-/// requeues their deliveries. `context` is passed to each [`MemberFilterPlugin`](super::MemberFilterPlugin).
-/// `draining` must be set when the shard begins to stop.
+/// requeues their deliveries. `draining` must be set when the shard begins to stop.
 pub fn serve_requests<'a>(
     broker: &'a Broker,
-    context: Arc<dyn Any + Send + Sync>,
+    restore_filter: Box<RestoreFilter>,
     find_login: FindLogin,
     admit: AdmitPublishes<'a>,
     draining: watch::Receiver<bool>,
     channel: Channel,
 ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
-    let host = Host { filter_context: context, find_login, fence: broker.fence().clone() };
+    let host = Host { restore_filter, find_login, fence: broker.fence().clone() };
     let (publishes, batches) = mailbox::channel();
     let outgoing = channel.outgoing.clone();
     Box::pin(async move {
@@ -299,7 +297,7 @@ impl Client {
             if let Call::Presence(topic, query) = &mut call {
                 self.user_queries.extend(query.take().map(|query| (id, (topic.clone(), query))));
             }
-            match call.into_request(&*self.context.filter_context) {
+            match call.into_request(&*self.context.restore_filter) {
                 Ok(request) => requests.push((id, request)),
                 Err(error) => self.effects.push_back(Effect::Reply(id, Err(error))),
             }

@@ -128,6 +128,6 @@ async fn publish(
     let Some(publisher) = publisher.filter(|_| !is_stopping(broker)) else {
         return PublishResult::ignored(id);
     };
-    let Ok(request) = call.into_request(&()) else { return PublishResult::ignored(id) };
+    let Ok(request) = call.into_request(&|_| None) else { return PublishResult::ignored(id) };
     PublishResult { id, reply: Some(broker.call(&publisher.principal, &publisher.vhost, request).await) }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use framegate_frame::names::{PRIVATE_PREFIX, TRACE_DETAILS, is_trace_detail};
 use framegate_frame::{Frame, FrameError, Private, unescape_bytes};
 
+use super::HeaderTable;
 use super::editing::{LIMITS, as_attributes, may_contain_name, rebuild};
-use super::{HeaderTable, UserHeaderPlugin};
 use crate::access::{Action, Principal};
 use crate::invariant::Invariant as _;
 use crate::types::callback::contain;
@@ -109,15 +109,15 @@ fn remove_details(headers: &HeaderTable, frame: &Frame) -> Result<Option<Frame>,
     let redacted = has_attribute.then(|| frame.retain(&LIMITS, |name| !is_trace_detail(name))).transpose()?;
     let frame = redacted.as_ref().unwrap_or(frame);
     let Some((adaptor, escaped)) = frame.private() else { return Ok(redacted) };
-    let plugin = UserHeaderPlugin::find(adaptor);
+    let editor = headers.editor(adaptor);
     let mut has_header = false;
-    if plugin.is_none() || TRACE_DETAILS.iter().any(|name| may_contain_name(escaped, name)) {
+    if editor.is_none() || TRACE_DETAILS.iter().any(|name| may_contain_name(escaped, name)) {
         headers.read(frame, &mut |name, _| has_header |= is_trace_detail(name));
     }
     if !has_header {
         return Ok(redacted);
     }
-    match plugin.and_then(|replace| replace(&unescape_bytes(escaped).ok()?, is_trace_detail, None)) {
+    match editor.and_then(|replace| replace(&unescape_bytes(escaped).ok()?, is_trace_detail, None)) {
         Some(private) => rebuild(frame, Some(Private::bytes(adaptor, &private)), &[], None),
         None => rebuild(frame, None, &as_attributes(headers, frame, is_trace_detail), None),
     }
@@ -132,7 +132,7 @@ mod tests {
     use crate::types::definition::HeaderValue;
     use crate::types::headers::HeadersFn;
 
-    /// The reader of an adaptor without a [`UserHeaderPlugin`].
+    /// The reader of an adaptor without a header editor.
     fn read_names(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
         for name in frame.private().unwrap().1.split(',') {
             assert_ne!(name, "panic");

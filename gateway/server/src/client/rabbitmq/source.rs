@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use framegate_broker::routes::relay::{self, RelayPlugin};
+use framegate_adaptor_api::internal::{BrokerHooks, route_hooks};
+use framegate_adaptor_api::payload::Converter;
+use framegate_broker::routes::relay;
 use framegate_broker::{QueueType, ReservedNames};
 use serde_json::{Value, json};
 
@@ -97,7 +99,8 @@ pub(super) fn broker_url(
     login: &str,
     address: &str,
 ) -> Result<String, FatalError> {
-    let (scheme, listener) = RelayPlugin::find().map_err(FatalError::usage)?.schemes[usize::from(is_tls)];
+    let relay = route_hooks(Converter::default()).relay_for("route", "").map_err(FatalError::usage)?;
+    let (scheme, listener) = relay.schemes[usize::from(is_tls)];
     let found = items(&overview["listeners"]).iter().find(|found| found["protocol"] == listener);
     let port = found.and_then(|found| found["port"].as_u64());
     let port = port.ok_or_else(|| {
@@ -112,7 +115,7 @@ pub(super) fn broker_url(
 impl Queue {
     fn new(listed: &Value) -> Self {
         let [vhost, name] = ["vhost", "name"].map(|key| listed[key].as_str().unwrap_or_default().to_owned());
-        let sessions = RelayPlugin::find().map_or(&[][..], |plugin| plugin.session_queues);
+        let sessions = BrokerHooks::collect().relay.map_or(&[][..], |plugin| plugin.session_queues);
         let skipped = if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
         } else if sessions.iter().any(|prefix| name.starts_with(prefix)) {

@@ -14,7 +14,6 @@ use crate::shard::job::lifecycle::Failure;
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
 use crate::types::job::JobReason;
-use crate::types::job_message::JobResultCodec;
 use crate::types::job_report::JobReport;
 
 /// Checks the size of a report, and charges it to the store's quota.
@@ -45,7 +44,7 @@ fn store_result(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, json: &str) {
     let Ok(frame) = Frame::build(FrameKind::Event, attributes, json.as_bytes(), &Limits::GATEWAY) else {
         return;
     };
-    let result = JobResultCodec::registered().decode(&frame);
+    let result = shard.ctx.shared.job_results.decode(&frame);
     for seq in seqs.iter() {
         // A reply to the job's address may have stored a result already.
         if let Some(entry) =

@@ -64,8 +64,9 @@ fn try_send_reply(
     check_address(topology, worker, vhost, &to.address).map_err(|error| error.to_string())?;
     // The frame is written inline, so it has to fit in a block together with its record.
     let max = shard.ctx.shared.limits.message_bytes_max.min(shard.log.store().caps().block_bytes_max / 2);
-    let frame =
-        reply_frame(to, outcome, max).or_else(|error| reply_frame(to, JobOutcome::Failed(&error), max))?;
+    let codec = shard.ctx.shared.job_results;
+    let frame = reply_frame(codec, to, outcome, max)
+        .or_else(|error| reply_frame(codec, to, JobOutcome::Failed(&error), max))?;
     let envelope = Envelope {
         keys: smallvec::smallvec![to.address.clone()],
         persistent: true,
@@ -101,8 +102,13 @@ fn check_address(
     worker.authorize(Action::ReplyToTopic(address), vhost)
 }
 
-fn reply_frame(to: &ReplyTo, outcome: JobOutcome<'_>, bytes_max: usize) -> Result<Frame, String> {
-    let (media_type, data) = JobResultCodec::registered().encode(outcome);
+fn reply_frame(
+    codec: JobResultCodec,
+    to: &ReplyTo,
+    outcome: JobOutcome<'_>,
+    bytes_max: usize,
+) -> Result<Frame, String> {
+    let (media_type, data) = codec.encode(outcome);
     let kind = if matches!(outcome, JobOutcome::Failed(_)) { JOB_FAILED_TYPE } else { JOB_COMPLETED_TYPE };
     let correlation = to.correlation_id.as_deref().map(|id| (names::EMCORRELATIONID, id));
     let attributes =
@@ -145,7 +151,7 @@ pub(crate) fn accept_reply(shard: &mut Shard, vhost: &Name, address: &str, frame
         return None;
     }
     let result =
-        (frame.data().len() <= JOB_RESULT_BYTES_MAX).then(|| JobResultCodec::registered().decode(frame));
+        (frame.data().len() <= JOB_RESULT_BYTES_MAX).then(|| shard.ctx.shared.job_results.decode(frame));
     let Some(result) = result.filter(|result| result.len() <= JOB_RESULT_BYTES_MAX) else {
         if shard.ctx.should_warn("job_result") {
             tracing::warn!(job = ?entry.job.id, max = JOB_RESULT_BYTES_MAX, "reply is too large for a job result");
