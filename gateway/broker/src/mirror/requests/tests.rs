@@ -49,7 +49,7 @@ fn check_requests(requests: &[Request], expected: &str) {
     let message = ToOwner::Submit(Calls((1..).map(RequestId).zip(calls).collect()));
     let ToOwner::Submit(Calls(calls)) = round_trip(&message, expected) else { panic!("{expected}") };
     let decoded: Vec<_> =
-        calls.into_iter().map(|(_, call)| call.into_request(&()).expect("refused")).collect();
+        calls.into_iter().map(|(_, call)| call.into_request(&|_| None).expect("refused")).collect();
     assert_same(&decoded.as_slice(), &requests);
 }
 
