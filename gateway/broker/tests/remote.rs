@@ -234,7 +234,7 @@ async fn fetch_after_an_unconfirmed_publish_waits_for_the_message() {
 #[tokio::test]
 async fn failed_fetches_lose_no_message_and_skip_no_event() {
     // An outage is no sign of damage, so only a missing body raises the alarms of the queue and the topic.
-    let faults: [(FetchFault, usize); 2] =
+    let faults: [(FetchFault, u64); 2] =
         [(|_| Err(outage()), 0), (|pos| Err(StoreError::NotFound { pos }), 2)];
     for (fault, alarms) in faults {
         let store = MemoryStore::new();

@@ -198,8 +198,8 @@ fn collect_totals(samples: &mut Samples, scrape: &Scrape, endpoint: Endpoint) {
     }
     if endpoint == Endpoint::Aggregated {
         for &(name, kind, help, read) in QUEUE_FAMILIES {
-            // A sum over the queues would fall when one is deleted.
             let shards = &scrape.node.shards;
+            // A sum over the queues would fall when one is deleted.
             let added =
                 || shards.local().map(|shard| shard.broker().admin().message_counters().added()).sum();
             add(
