@@ -20,7 +20,6 @@ use crate::request::StreamRequest;
 ///
 /// # Panics
 /// Panics if an invariant is violated.
-#[doc(hidden)]
 pub fn fuzz_parse(input: &[u8]) -> bool {
     let escaped = escape_bytes(input);
     assert_eq!(unescape_bytes(&escaped).as_deref(), Ok(input), "escaping must round-trip");

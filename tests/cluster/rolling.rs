@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::messagex::MessageX;
 use harness::sharding::log_in;
 use harness::sse::Sse;

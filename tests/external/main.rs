@@ -178,7 +178,7 @@ fn assert_redis_delivers(address: &str) {
 fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     let mut command = Command::new(binary);
     command.args(["--data-dir", "data", "--ports-file", "ports.json"]).current_dir(directory);
-    let protocols = framegate_adaptor_api::protocols().expect("registry");
+    let protocols = framegate_adaptor_api::internal::protocols().expect("registry");
     let mounts = protocols.iter().flat_map(|protocol| protocol.mounts);
     let defaults = mounts.filter(|mount| matches!(mount.default, DefaultListener::Port(_)));
     for name in defaults.map(|mount| mount.name).chain(["http", "lines", "redis", "stomp"]) {

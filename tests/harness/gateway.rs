@@ -368,7 +368,7 @@ impl Drop for Gateway {
 /// Names of all listeners that are linked in and start by default.
 fn listener_names() -> Vec<&'static str> {
     let mut names = vec!["http"];
-    for protocol in framegate_adaptor_api::protocols().expect("registry") {
+    for protocol in framegate_adaptor_api::internal::protocols().expect("registry") {
         for mount in protocol.mounts {
             if matches!(mount.default, framegate_adaptor_api::DefaultListener::Port(_)) {
                 names.push(mount.name);

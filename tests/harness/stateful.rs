@@ -29,10 +29,11 @@ use framegate_adaptor_api::broker::{
 };
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionEnd};
 use framegate_adaptor_api::frame::{Frame, FrameKind, Limits};
+use framegate_adaptor_api::session::{Login, SessionContext};
 use framegate_adaptor_api::store::StoreBatch;
 use framegate_adaptor_api::{
-    Credentials, DefaultListener, Inbound, Login, LoginError, Mount, Outbound, Progress, Protocol,
-    ServerState, Session, SessionContext, SessionError, Welcome, inventory,
+    Credentials, DefaultListener, Inbound, LoginError, Mount, Outbound, Progress, Protocol, ServerState,
+    Session, SessionError, Welcome, inventory,
 };
 
 const CONSUMER: ConsumerId = ConsumerId(1);

@@ -119,5 +119,8 @@ fn bundled_protocols_register_only_in_their_crate_root() {
     let (roots, others): (Vec<_>, Vec<_>) =
         registering.iter().partition(|name| name.ends_with("/src/lib.rs"));
     assert!(others.is_empty(), "move these registrations to lib.rs: {others:#?}");
-    assert!(roots.len() >= framegate_adaptor_api::protocols().expect("registry").len(), "{roots:#?}");
+    assert!(
+        roots.len() >= framegate_adaptor_api::internal::protocols().expect("registry").len(),
+        "{roots:#?}"
+    );
 }

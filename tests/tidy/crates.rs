@@ -249,8 +249,11 @@ fn every_protocol_folder_is_linked_in_and_registered() {
         let dependency = format!("\nframegate-{folder} ");
         assert!(bundle.contains(&dependency), "adaptors/bundle/Cargo.toml lacks {folder}");
     }
-    let registered: Vec<_> =
-        framegate_adaptor_api::protocols().expect("registry").iter().map(|p| p.name.to_owned()).collect();
+    let registered: Vec<_> = framegate_adaptor_api::internal::protocols()
+        .expect("registry")
+        .iter()
+        .map(|p| p.name.to_owned())
+        .collect();
     assert_eq!(registered, plugin_folders(), "registered protocols and folders under adaptors/");
 }
 

@@ -119,7 +119,7 @@ fn mentions(file: &str, source: &str, names: &[&str]) -> Vec<String> {
 
 #[test]
 fn core_crates_do_not_mention_protocols() {
-    let protocols = framegate_adaptor_api::protocols().expect("registry");
+    let protocols = framegate_adaptor_api::internal::protocols().expect("registry");
     let core = ["gateway/", "storage/", "adaptors/api/"];
     let mut found = Vec::new();
     for path in files(&[".rs"]) {
@@ -204,7 +204,7 @@ fn required_documents_exist() {
             .iter()
             .map(ToString::to_string)
             .collect();
-    let protocols = framegate_adaptor_api::protocols().expect("registry");
+    let protocols = framegate_adaptor_api::internal::protocols().expect("registry");
     required.extend(protocols.iter().map(|p| format!("docs/protocols/{}.md", p.name)));
     for name in required {
         let text = fs::read_to_string(root().join(&name)).unwrap_or_default();

@@ -3,8 +3,7 @@
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use framegate_adaptor_api::http::origin::is_outside_public_dns;
-use framegate_adaptor_api::http::{UnlistedHosts, host_name};
-use framegate_adaptor_api::is_origin_allowed;
+use framegate_adaptor_api::http::{UnlistedHosts, host_name, is_origin_allowed};
 use framegate_management::Error;
 
 /// Rejects cross-origin requests and, if anonymous access is on, host names that allow DNS rebinding.

@@ -9,9 +9,7 @@ mod api;
 mod assets;
 mod manual;
 
-#[doc(hidden)]
 pub use api::check_input;
 #[cfg(feature = "schema")]
-#[doc(hidden)]
 pub use api::openapi::schemas::schemas;
 pub use api::router;

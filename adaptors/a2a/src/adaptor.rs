@@ -17,11 +17,11 @@ use std::any::Any;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::adaptor::encode_with_to_wire;
+use framegate_adaptor_api::internal::read_members;
 use framegate_adaptor_api::metadata::{self, DEFAULT_TYPE, header_text, visit_headers};
 use framegate_adaptor_api::payload::JSON;
-use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire, read_members,
-};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef};
 use framegate_broker::HeaderValue as MessageHeader;
 use framegate_frame::{Frame, FrameKind, Limits, names};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -259,7 +259,7 @@ fn encode_headers(frame: &Frame, headers: &mut HeaderMap) {
 
 #[cfg(test)]
 mod tests {
-    use framegate_adaptor_api::Adaptors;
+    use framegate_adaptor_api::adaptor::Adaptors;
     use framegate_adaptor_api::compliance::{Samples, check_adaptors};
 
     use super::*;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::{HttpContext, SteadyClock, now_ms};
+use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::util::{SteadyClock, now_ms};
 
 /// The current time in ms since the Unix epoch, on two clocks.
 #[derive(Debug, Clone, Copy)]

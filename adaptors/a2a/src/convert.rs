@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::WireField::{self, Absent, Flag, Text};
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::payload::{self, Accept};
-use framegate_adaptor_api::{AdaptError, Adaptors, Egress, FrameAdaptor, WireRef};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, WireRef};
 use framegate_broker::{Delivery, FeedEvent, HeaderTable};
 use framegate_frame::{Frame, names};
 use serde_json::Value;

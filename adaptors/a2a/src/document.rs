@@ -8,8 +8,8 @@ use std::cell::Cell;
 use std::fmt;
 use std::sync::LazyLock;
 
-use framegate_adaptor_api::CompactJson;
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
+use framegate_adaptor_api::util::CompactJson;
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::value::RawValue;

@@ -15,7 +15,7 @@
 //!
 //! ```
 //! use framegate_a2a as _;
-//! use framegate_adaptor_api::{Adaptors, WireRef};
+//! use framegate_adaptor_api::adaptor::{Adaptors, WireRef};
 //!
 //! let adaptor = Adaptors::collect().unwrap().resolve("a2a");
 //! let request = br#"{"jsonrpc":"2.0","id":1,"method":"GetTask"}"#;

@@ -1,6 +1,6 @@
 //! The protocol's counters, which are kept per server.
 
-use framegate_adaptor_api::Counter;
+use framegate_adaptor_api::state::Counter;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counters {

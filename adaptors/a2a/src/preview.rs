@@ -1,8 +1,9 @@
 //! Shows the message inspector the artifact that a subscriber of a topic receives.
 
 use bytes::BytesMut;
+use framegate_adaptor_api::adaptor::Preview;
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor};
 use serde_json::Value;
 
 use crate::adaptor::Artifact;

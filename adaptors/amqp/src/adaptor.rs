@@ -7,9 +7,9 @@
 use std::any::Any;
 
 use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::adaptor::encode_with_to_wire;
 use framegate_adaptor_api::{
     AdaptError, Egress, FrameAdaptor, Inbound, PartialInbound, ServerState, WireMessage, WireRef,
-    encode_with_to_wire,
 };
 use framegate_broker::Name;
 use framegate_frame::Limits;

@@ -13,7 +13,6 @@ const FRAME_BYTES_MAX: usize = 131_072;
 ///
 /// # Panics
 /// If an invariant is violated.
-#[doc(hidden)]
 pub fn fuzz_frames(input: &[u8]) -> usize {
     let mut rest = input;
     let mut frames = 0;
@@ -59,7 +58,6 @@ pub fn fuzz_frames(input: &[u8]) -> usize {
 ///
 /// # Panics
 /// If an invariant is violated.
-#[doc(hidden)]
 pub fn fuzz_method(payload: &[u8]) -> bool {
     match Method::decode(payload) {
         Ok(method) => {
@@ -84,7 +82,6 @@ pub fn fuzz_method(payload: &[u8]) -> bool {
 ///
 /// # Panics
 /// If an invariant is broken.
-#[doc(hidden)]
 pub fn fuzz_content_header(payload: &[u8]) -> bool {
     let Ok(header) = ContentHeader::parse(payload) else { return false };
     let Ok(properties) = Properties::parse(header.properties) else { return false };
@@ -102,7 +99,6 @@ pub fn fuzz_content_header(payload: &[u8]) -> bool {
 ///
 /// # Panics
 /// If an invariant is broken.
-#[doc(hidden)]
 pub fn fuzz_table(entries: &[u8]) -> bool {
     let Ok(table) = Table::parse(entries) else { return false };
     let mut encoded = BytesMut::new();

@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut as _, BytesMut};
+use framegate_adaptor_api::adaptor::InboundOptions;
 use framegate_adaptor_api::metadata::EventHeaders;
-use framegate_adaptor_api::{InboundOptions, PartialInbound, ServerState};
+use framegate_adaptor_api::{PartialInbound, ServerState};
 use framegate_broker::{Keys, Name};
 use framegate_frame::{FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private, names};
 use jiff::fmt::temporal::DateTimePrinter;

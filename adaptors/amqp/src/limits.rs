@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::CREDENTIAL_BYTES_MAX;
+use framegate_adaptor_api::session::CREDENTIAL_BYTES_MAX;
 
 /// The default `channel_max`.
 pub(crate) const CHANNELS_MAX: u16 = 2047;

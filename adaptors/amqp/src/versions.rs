@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
-use framegate_adaptor_api::{
+use framegate_adaptor_api::session::{
     LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Welcome,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};

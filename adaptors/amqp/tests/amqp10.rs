@@ -1,7 +1,8 @@
 //! Runs the compliance suite and the fuzzing entry point on the AMQP 1.0 corpus.
 
+use framegate_adaptor_api::adaptor::{Adaptors, WireMessage};
 use framegate_adaptor_api::compliance::{self, Samples, Transcripts};
-use framegate_adaptor_api::{Adaptors, WireMessage, protocols};
+use framegate_adaptor_api::internal::protocols;
 use framegate_amqp::fuzz_amqp10;
 
 /// SASL, and then one frame of each other type.

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::compliance::{self, Samples};
-use framegate_adaptor_api::{Adaptors, Egress, FrameAdaptor, Inbound, WireMessage};
+use framegate_adaptor_api::{Egress, FrameAdaptor, Inbound, WireMessage};
 use framegate_amqp as _;
 use framegate_broker::{Death, DeathReason, Envelope, HeaderValue, Keys, Name, Origin};
 use framegate_frame::{Frame, FrameKind, Limits, names};

@@ -4,5 +4,5 @@ pub use crate::plugin::adaptor::{AdaptError, Egress, Inbound, WireMessage, encod
 pub use crate::plugin::partial::{InboundOptions, PartialInbound};
 pub use crate::plugin::preview::Preview;
 pub use crate::plugin::readable::{ReadablePlugin, readable};
-pub use crate::plugin::registry::{AdaptorLayer, Adaptors};
+pub use crate::plugin::registry::{AdaptorLayer, Adaptors, RegistryError};
 pub use crate::plugin::wire_ref::{WireField, WireRef};

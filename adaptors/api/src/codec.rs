@@ -11,7 +11,7 @@ pub use framegate_frame::{
     Event, Frame, FrameCodec, FrameError, FrameKind, Limits, StreamChunk, StreamRequest, WireCodec,
 };
 
-use crate::RegistryError;
+use crate::plugin::registry::RegistryError;
 
 /// The name of the default codec, [`FrameCodec`].
 pub const FRAME: &str = "frame";

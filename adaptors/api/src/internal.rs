@@ -1,15 +1,44 @@
-//! Items that only framegate's own crates use. They may change in any release.
+//! Items that only framegate's own crates and this crate's macros use. They may change in any release.
 
+pub use crate::connections::mirror::MirrorHost;
+pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
 pub use crate::driver::last_events::LastEventsDeadline;
+pub use crate::driver::linger::{is_last_flush, linger};
+pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
+pub use crate::driver::{
+    DriverDeps, DriverMetrics, LAST_OUTPUT_TIMEOUT, ServerSocket, drive_stream, drive_websocket,
+};
+pub use crate::http::endpoints::{Endpoint, Endpoints};
+pub use crate::http::link_leases::LinkLeases;
+pub use crate::http::long_poll::EndOfInput;
+pub use crate::http::openapi::inputs::{Inputs, unknown_member};
+pub use crate::http::sse::event_source::{
+    EventSourceRequest, StreamRoute, asks_for_event_stream, is_event_source,
+};
+pub use crate::http::sse::response::AcksOnWrite;
+pub use crate::http::websocket::websocket_router;
+pub use crate::json::array::read_array;
+pub use crate::json::object::read_members;
+pub use crate::nearest::nearest_name;
+pub use crate::payload::structured::is_structured;
 pub use crate::plugin::broker_hooks::{BrokerHooks, broker_hooks, route_hooks};
-pub use crate::plugin::counters::counter_help;
-pub use crate::plugin::import::config_imports;
+pub use crate::plugin::counters::{counter_help, server_counters};
+pub use crate::plugin::import::{ConfigImport, Importer, ReadText, config_imports, imports};
 pub use crate::plugin::mirror_channel::{MirrorChannel, receive_values, send_values};
+pub use crate::plugin::owned::{Cleanup, OwnedObjects, OwnedServices};
 pub use crate::plugin::reload::{Reload, Reloads, reloadable_keys};
 pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};
 pub use crate::plugin::spelling::spell;
-pub use crate::plugin::table::{path_vhost, private_filter, retention_readers, start_task};
+pub use crate::plugin::table::{
+    is_active, path_vhost, private_filter, protocols, replaced_protocols, retention_readers, start_task,
+};
 pub use crate::remote::{BrokerUrl, RemoteServer};
 pub use crate::session::login_client::LoginClient;
+pub use crate::simple::constructors::{open_simple, open_simple_websocket, simple_adaptor};
 pub use crate::text::{BYTE_ORDER_MARK, decode_text, read_text, strip_byte_order_mark};
 pub use crate::webhook::client::http_client_with_tls;
+
+/// Spawns tasks off the message path.
+pub mod task {
+    pub use crate::task::{run, run_blocking, spawn};
+}

@@ -50,33 +50,30 @@
 //! 3. A [`Mount`] for each listener creates the sessions. HTTP routes use [`http`] instead of a session.
 //! 4. One [`Protocol`] registers all of them, and any further hooks.
 //!
-//! The [`prelude`] has the usual names. The feature `compliance` adds the module `testing`, which checks a plugin without a server.
+//! The [`prelude`] has the usual names. The feature `compliance` adds the modules `compliance` and `testing`, which check a
+//! plugin without a server.
 //!
 //! A plugin needs no other dependency, because this crate re-exports `broker` (`framegate-broker`), `frame` (`framegate-frame`),
 //! `axum`, `bytes`, `inventory`, `serde`, `serde_json`, `tokio`, `tracing` and `uuid`.
 //!
 //! # Stability
 //!
-//! A plugin that compiles against one release compiles against later ones, and behaves the same:
+//! Later 0.1 releases keep the [`prelude`] and the items that the manual and its examples show.
+//! Every other item may change in any release, also in [`broker`]. The other re-exported crates keep their major version.
 //!
-//! - No documented item or path is removed, or changes its signature.
-//! - A trait grows only by methods with a default, and the default keeps the earlier behaviour.
-//! - A struct or enum without `#[non_exhaustive]` gets no new field or variant, so literals and exhaustive
-//!   matches keep compiling. New options arrive as methods.
-//! - A type with `#[non_exhaustive]` or private fields can grow in any release.
-//! - The same rules hold for [`broker`] and [`frame`]. The other re-exported crates keep their major version.
-//!
-//! Prefer constructors, such as [`Mount::stream`], to literals. The texts of errors and log lines, `Debug` output and items that
-//! no release has documented are not stable, and the compliance suite may gain checks.
+//! Structs and enums may gain fields and variants, so use constructors, such as [`Mount::stream`], and end a `match` with a
+//! `_` arm. The texts of errors and log lines may change, and the compliance suite may gain checks.
 
 pub mod adaptor;
 pub mod close_code;
 pub mod codec;
+#[cfg(any(test, feature = "compliance"))]
+pub mod compliance;
 pub mod connections;
 mod counter;
 mod driver;
-pub mod host;
 pub mod http;
+pub mod import;
 #[doc(hidden)]
 pub mod internal;
 mod json;
@@ -93,8 +90,7 @@ pub mod sharding;
 pub mod simple;
 pub mod state;
 pub mod store;
-#[doc(hidden)]
-pub mod task;
+mod task;
 #[cfg(any(test, feature = "compliance"))]
 pub mod testing;
 mod text;
@@ -103,55 +99,25 @@ pub mod util;
 pub mod webhook;
 
 pub use plugin::adaptor::FrameAdaptor;
-pub use plugin::protocol::Protocol;
+pub use plugin::protocol::{Protocol, ProtocolPlugin};
 pub use plugin::registry::{DefaultListener, Mount};
 #[doc(inline)]
 pub use session::Session;
 
-// These paths are stable too. Each item is documented in its module, which keeps the front page short.
-#[cfg(any(test, feature = "compliance"))]
-#[doc(hidden)]
-pub use testing::compliance;
-#[doc(hidden)]
+// The names that the manual and the examples import from here. Each is documented in its module.
+#[doc(no_inline)]
 pub use {
-    adaptor::{
-        AdaptError, AdaptorLayer, Adaptors, Egress, Inbound, InboundOptions, PartialInbound, Preview,
-        ReadablePlugin, WireField, WireMessage, WireRef, encode_with_to_wire, readable,
-    },
+    adaptor::{AdaptError, AdaptorLayer, Egress, Inbound, PartialInbound, WireField, WireMessage, WireRef},
     codec::WireCodecPlugin,
-    host::{
-        AskBroker, DriverDeps, DriverMetrics, Import, OpenImport, ProtocolPlugin, RegistryError,
-        ServerSocket, drive_stream, drive_websocket, imports, protocols, server_counters, websocket_router,
-    },
-    http::{
-        BodyError, Call, CallError, Client, Clocks, HttpContext, Tick, credentials_of, is_origin_allowed,
-        openapi, preferred_wait, problem::problem, read_body,
-    },
+    http::{Client, HttpContext, openapi, read_body},
     session::{
-        Authenticator, CREDENTIAL_BYTES_MAX, Chunk, Close, ConsumeOrDeclare, ConsumerSeqs, Credentials,
-        FramingError, Held, Login, LoginError, MESSAGE_BYTES_MAX, MessageFormat, OpenWebSocket, Outbound,
-        PREFIX_BYTES, Packet, Progress, Reservation, RevokeError, SUBSCRIPTIONS_MAX, Secret, Serve,
-        SessionContext, SessionError, Subscribed, SubscriptionBudget, SubscriptionCharge, TokenFault,
-        UNFINISHED_BYTES_MAX, Unacked, UnackedError, UnfinishedBudget, WebSocketRequest, Welcome,
-        next_packet, put_packet,
+        Authenticator, ConsumeOrDeclare, Credentials, LoginError, Outbound, Progress, Serve, SessionError,
+        Welcome,
     },
-    state::{Counter, Owner, PerVhost, ServerState, StatusLists, Views},
-    util::{
-        CompactJson, Setting, SteadyClock, Warnings, json_tree_bytes, now_ms, rate_limit, read_object,
-        read_section, span_ms,
-    },
-};
-
-// Only this repository's crates use these.
-#[doc(hidden)]
-pub use {
-    json::array::read_array,
-    json::object::read_members,
-    nearest::nearest_name,
-    plugin::owned::{Cleanup, OwnedObjects, OwnedServices},
+    state::ServerState,
+    util::Warnings,
 };
 
 // The crates whose types appear in this API, so that a plugin needs no other dependency.
-#[doc(hidden)]
 pub use {axum, bytes, inventory, serde, serde_json, tokio, tracing, uuid};
 pub use {framegate_broker as broker, framegate_frame as frame};

@@ -11,7 +11,8 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use crate::{HttpContext, now_ms};
+use crate::HttpContext;
+use crate::time::now_ms;
 
 /// The format of a stored grant, which includes the serialized form of [`Principal`].
 const GRANT_VERSION: u32 = 1;
@@ -168,7 +169,6 @@ impl Owner {
     }
 
     /// Serializes the name as `owner` instead of `user`, for the records that have always called it so.
-    #[doc(hidden)]
     pub fn serialize_as_owner<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("owner", &self.user)?;

@@ -12,7 +12,4 @@ pub use crate::adaptor::{AdaptError, Egress, Inbound, WireMessage, WireRef};
 pub use crate::broker::{Effect, Name, Reply, Request, RequestId};
 pub use crate::session::{Login, LoginError, Outbound, Progress, SessionContext, SessionError, Welcome};
 pub use crate::store::StoreBatch;
-pub use crate::{DefaultListener, FrameAdaptor, Mount, Protocol, Session, inventory};
-
-#[doc(hidden)]
-pub use crate::ProtocolPlugin;
+pub use crate::{DefaultListener, FrameAdaptor, Mount, Protocol, ProtocolPlugin, Session, inventory};

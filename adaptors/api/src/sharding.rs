@@ -1,8 +1,8 @@
 //! Support for clients that select a vhost on another shard than their listener's.
 //!
 //! A stream protocol whose login names a vhost implements
-//! [`Session::may_select_vhost`](crate::Session::may_select_vhost). The server then calls [`select_vhost`]
-//! where the client connected, and [`resume_stream`] on the shard of that vhost.
+//! [`Session::may_select_vhost`](crate::Session::may_select_vhost). The server then runs the session where the client
+//! connected until it has named its vhost, and replays its input to a new session on the shard of that vhost.
 //!
 //! HTTP routes that take a `vhost` query parameter declare [`VhostRoutes`]. A WebSocket mount runs on
 //! the shard that this parameter selects, unless its protocol has a [`path_vhost`](crate::Protocol::path_vhost).
@@ -12,15 +12,6 @@ use axum::extract::Request;
 use axum::http::{Method, Uri};
 use tokio::sync::watch;
 
-#[doc(hidden)]
-pub use crate::driver::LAST_OUTPUT_TIMEOUT;
-#[doc(hidden)]
-pub use crate::driver::handshake::select_vhost_at;
-pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
-#[doc(hidden)]
-pub use crate::driver::linger::{is_last_flush, linger};
-#[doc(hidden)]
-pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
 use crate::http::DirectRoute;
 use crate::http::client::HttpContext;
 use crate::plugin::mirror_channel::MirrorChannel;
@@ -100,50 +91,6 @@ impl VhostRoutes {
         Self { direct: Some(direct), ..self }
     }
 
-    /// Selects the requests that a node serves itself instead of forwarding them to the shard's owner. Their
-    /// broker has no data, and only passes topic subscriptions and connections on to the owner.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_mirrored(self, is_mirrored: fn(&Method, &Uri) -> bool) -> Self {
-        Self { is_mirrored: Some(is_mirrored), ..self }
-    }
-
-    /// Returns the selection of [`with_mirrored`](Self::with_mirrored).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn mirrored(&self) -> Option<fn(&Method, &Uri) -> bool> {
-        self.is_mirrored
-    }
-
-    /// Adds a channel to the owner, without which the [mirrored](Self::with_mirrored) requests are forwarded.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_channel(self, channel: &'static MirrorChannel) -> Self {
-        Self { channel: Some(channel), ..self }
-    }
-
-    /// Returns the channel of [`with_channel`](Self::with_channel).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn channel(&self) -> Option<&'static MirrorChannel> {
-        self.channel
-    }
-
-    /// Selects the requests to the [shortcut](Self::with_direct) that a node parses itself, and passes to the
-    /// shard's owner in batches. Their only effect must be one call to the broker, which publishes.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_batched(self, is_batched: fn(&Request) -> bool) -> Self {
-        Self { is_batched: Some(is_batched), ..self }
-    }
-
-    /// Returns whether [`with_batched`](Self::with_batched) selects a request.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_batched(&self, request: &Request) -> bool {
-        self.is_batched.is_some_and(|is_batched| is_batched(request))
-    }
-
     /// Returns the descriptor of a mount, if it has one.
     #[must_use]
     pub fn find(mount: &str) -> Option<&'static Self> {
@@ -165,5 +112,47 @@ impl VhostRoutes {
     #[must_use]
     pub fn build_direct(&self, context: &HttpContext) -> Option<Box<dyn DirectRoute>> {
         self.direct.map(|build| build(context))
+    }
+}
+
+/// For the server and the bundled protocols. These methods may change in any release.
+#[doc(hidden)]
+impl VhostRoutes {
+    /// Selects the requests that a node serves itself instead of forwarding them to the shard's owner. Their
+    /// broker has no data, and only passes topic subscriptions and connections on to the owner.
+    #[must_use]
+    pub const fn with_mirrored(self, is_mirrored: fn(&Method, &Uri) -> bool) -> Self {
+        Self { is_mirrored: Some(is_mirrored), ..self }
+    }
+
+    /// Returns the selection of [`with_mirrored`](Self::with_mirrored).
+    #[must_use]
+    pub fn mirrored(&self) -> Option<fn(&Method, &Uri) -> bool> {
+        self.is_mirrored
+    }
+
+    /// Adds a channel to the owner, without which the [mirrored](Self::with_mirrored) requests are forwarded.
+    #[must_use]
+    pub const fn with_channel(self, channel: &'static MirrorChannel) -> Self {
+        Self { channel: Some(channel), ..self }
+    }
+
+    /// Returns the channel of [`with_channel`](Self::with_channel).
+    #[must_use]
+    pub fn channel(&self) -> Option<&'static MirrorChannel> {
+        self.channel
+    }
+
+    /// Selects the requests to the [shortcut](Self::with_direct) that a node parses itself, and passes to the
+    /// shard's owner in batches. Their only effect must be one call to the broker, which publishes.
+    #[must_use]
+    pub const fn with_batched(self, is_batched: fn(&Request) -> bool) -> Self {
+        Self { is_batched: Some(is_batched), ..self }
+    }
+
+    /// Returns whether [`with_batched`](Self::with_batched) selects a request.
+    #[must_use]
+    pub fn is_batched(&self, request: &Request) -> bool {
+        self.is_batched.is_some_and(|is_batched| is_batched(request))
     }
 }

@@ -1,4 +1,4 @@
-//! Spawning of tasks off the message path. Internal to the workspace.
+//! Spawning of tasks off the message path.
 //!
 //! tokio compiles its task machinery again for every type of future or closure. These functions box their
 //! argument, so that all callers share one copy.

@@ -11,7 +11,6 @@ use crate::codec::{
 ///
 /// # Panics
 /// If an invariant is violated.
-#[doc(hidden)]
 #[must_use]
 pub fn fuzz_packets(input: &[u8]) -> usize {
     let mut rest = input;
@@ -45,7 +44,6 @@ pub fn fuzz_packets(input: &[u8]) -> usize {
 ///
 /// # Panics
 /// If an invariant is violated.
-#[doc(hidden)]
 #[must_use]
 pub fn fuzz_value(bytes: &[u8]) -> Option<Vec<u8>> {
     let raw = Raw::parse(bytes)?;

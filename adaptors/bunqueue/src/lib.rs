@@ -4,7 +4,7 @@
 //! `http/table.rs` the routes. `docs/protocols/bunqueue.md` describes how they differ from the bunqueue server.
 //!
 //! ```
-//! use framegate_adaptor_api::{Adaptors, WireRef};
+//! use framegate_adaptor_api::adaptor::{Adaptors, WireRef};
 //! use framegate_bunqueue as _;
 //!
 //! let adaptor = Adaptors::collect().unwrap().resolve("bunqueue");
@@ -70,7 +70,7 @@ mod webhook;
 use std::sync::Arc;
 
 use framegate_adaptor_api::adaptor::ReadablePlugin;
-use framegate_adaptor_api::host::OpenImport;
+use framegate_adaptor_api::import::OpenImport;
 use framegate_adaptor_api::internal::BrokerHooks;
 use framegate_adaptor_api::payload::MSGPACK;
 use framegate_adaptor_api::session::Serve;
@@ -80,7 +80,6 @@ use framegate_broker::{JobResultCodec, ReservedNames};
 
 use crate::adaptor::{ADAPTOR, Bunqueue};
 use crate::codec::{Raw, result, to_bounded_json};
-#[doc(hidden)]
 pub use crate::fuzz::{fuzz_packets, fuzz_value};
 use crate::services::Services;
 use crate::session::BunqueueSession;

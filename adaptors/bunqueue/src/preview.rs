@@ -1,8 +1,9 @@
 //! Shows the message inspector the name and the data of the job that a worker receives.
 
 use bytes::BytesMut;
+use framegate_adaptor_api::adaptor::{Preview, readable};
 use framegate_adaptor_api::payload::{Accept, Converter, MSGPACK};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, readable};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor};
 
 use crate::adaptor::{DataFormat, job_name};
 

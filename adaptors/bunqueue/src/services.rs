@@ -3,8 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::store::RecordStore;
-use framegate_adaptor_api::{HttpContext, ServerState, task};
+use framegate_adaptor_api::{HttpContext, ServerState};
 use framegate_broker::Name;
 use framegate_broker::lock::LockExt as _;
 use tokio::sync::watch;

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use bytes::Bytes;
-use framegate_adaptor_api::{Adaptors, Egress, Inbound, WireMessage};
+use framegate_adaptor_api::adaptor::{Adaptors, Egress, Inbound, WireMessage};
 use framegate_broker::{Envelope, Name, Origin};
 // Linking the crate registers its plugins.
 use framegate_bunqueue as _;

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::protocols;
+use framegate_adaptor_api::session::{Credentials, LoginError, Secret, Serve};
 use framegate_adaptor_api::testing::{SessionScript, session_context};
-use framegate_adaptor_api::{Credentials, LoginError, Secret, Serve, protocols};
 // Linking the crate registers its plugins.
 use framegate_bunqueue as _;
 use serde_json::Value;

@@ -3,10 +3,9 @@
 use std::any::Any;
 
 use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::adaptor::encode_with_to_wire;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire,
-};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef};
 use framegate_broker::HeaderValue;
 use framegate_frame::Frame;
 use framegate_frame::names::CONTEXT;

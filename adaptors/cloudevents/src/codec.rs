@@ -5,10 +5,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{
-    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, ServerState, WireField, WireRef,
-};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, ServerState, WireField, WireRef};
 use framegate_broker::{Delivery, FeedEvent, HeaderTable};
 use framegate_frame::Frame;
 use framegate_frame::names::{DATASCHEMA, FRAMEGATEUSER, SOURCE};

@@ -1,6 +1,6 @@
 //! Per-server counters, exported as `framegate_cloudevents_<name>_total`.
 
-use framegate_adaptor_api::Counter;
+use framegate_adaptor_api::state::Counter;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counters {

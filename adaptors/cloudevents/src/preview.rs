@@ -1,7 +1,8 @@
 //! Shows the message inspector the structured event that a subscriber receives.
 
+use framegate_adaptor_api::adaptor::Preview;
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor};
 
 pub(crate) fn render(
     adaptor: &dyn FrameAdaptor,

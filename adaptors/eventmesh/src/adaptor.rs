@@ -24,9 +24,10 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut as _, Bytes, BytesMut};
+use framegate_adaptor_api::adaptor::encode_with_to_wire;
 use framegate_adaptor_api::metadata::{self, TOPIC, strip_event_prefix};
 use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Inbound, WireCodecPlugin, WireMessage, WireRef, encode_with_to_wire,
+    AdaptError, Egress, FrameAdaptor, Inbound, WireCodecPlugin, WireMessage, WireRef,
 };
 use framegate_broker::HeaderValue;
 use framegate_frame::{

@@ -4,10 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::payload::{self, Accept};
-use framegate_adaptor_api::{
-    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef,
-};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef};
 use framegate_broker::{Delivery, Envelope, HeaderTable, Origin};
 use framegate_frame::{Frame, names};
 

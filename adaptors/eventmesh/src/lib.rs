@@ -13,7 +13,7 @@
 //! Linking this crate registers the listeners and the adaptor:
 //!
 //! ```
-//! use framegate_adaptor_api::{Adaptors, WireRef};
+//! use framegate_adaptor_api::adaptor::{Adaptors, WireRef};
 //! use framegate_eventmesh as _;
 //!
 //! let adaptor = Adaptors::collect().unwrap().resolve("meshmessage");

@@ -1,6 +1,6 @@
 //! The counters of the HTTP API, which are kept per server.
 
-use framegate_adaptor_api::Counter;
+use framegate_adaptor_api::state::Counter;
 
 #[derive(Default)]
 pub(crate) struct Counters {

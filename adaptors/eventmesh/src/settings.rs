@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::Secret;
 use framegate_adaptor_api::http::cors::check_origin;
 use framegate_adaptor_api::internal::{Bounded, parse_section, read_flag, read_value};
+use framegate_adaptor_api::session::Secret;
 use framegate_adaptor_api::webhook::IpNetwork;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};

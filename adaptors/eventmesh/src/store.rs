@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::store::{Record, RecordStore};
-use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::BrokerError;
 use tokio::sync::{mpsc, oneshot, watch};
 

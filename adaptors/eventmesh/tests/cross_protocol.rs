@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use crate::harness::{frame, origin};
+use framegate_adaptor_api::adaptor::{AdaptError, Adaptors, Egress, Inbound, WireMessage};
 use framegate_adaptor_api::compliance::{Samples, check_adaptors};
-use framegate_adaptor_api::{AdaptError, Adaptors, Egress, Inbound, WireMessage};
 use framegate_broker::{Envelope, HeaderTable, HeaderValue};
 use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private};
 use serde_json::{Value, json};

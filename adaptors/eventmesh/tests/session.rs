@@ -90,7 +90,7 @@ fn incomplete_hello_fails_and_closes() {
 
 #[test]
 fn invalid_credentials_fall_back_to_anonymous_where_allowed() {
-    let admit_only_anonymous = |login: &framegate_adaptor_api::Login| match login.credentials {
+    let admit_only_anonymous = |login: &framegate_adaptor_api::session::Login| match login.credentials {
         Credentials::Anonymous => Ok(framegate_adaptor_api::Welcome {
             connection: framegate_broker::ConnectionId(1),
             user: Name::from_static("anonymous"),

@@ -28,9 +28,8 @@ use base64::alphabet::STANDARD as ALPHABET;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef, encode_with_to_wire,
-};
+use framegate_adaptor_api::adaptor::encode_with_to_wire;
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef};
 use framegate_broker::Death;
 use framegate_frame::{FrameBuilder, FrameHead, FrameKind, Limits, Private, names};
 

@@ -9,7 +9,7 @@
 //! With [`Framing::Lines`], a line feed follows each payload instead. Payloads are compact JSON, so they contain none.
 
 use bytes::{BufMut as _, Bytes};
-use framegate_adaptor_api::{FramingError, PREFIX_BYTES, Packet as ParsedPacket};
+use framegate_adaptor_api::session::{FramingError, PREFIX_BYTES, Packet as ParsedPacket};
 use serde::Serialize;
 
 use crate::errors::{Code, Failure};
@@ -22,7 +22,7 @@ use crate::output::{Framing, Output};
 /// # Errors
 /// `FRAME_EMPTY` or `FRAME_TOO_LARGE`, after which the stream cannot be read.
 pub(crate) fn next_packet(input: &[u8]) -> Result<ParsedPacket<'_>, Failure> {
-    framegate_adaptor_api::next_packet(input, PAYLOAD_BYTES_MAX).map_err(|error| match error {
+    framegate_adaptor_api::session::next_packet(input, PAYLOAD_BYTES_MAX).map_err(|error| match error {
         FramingError::Empty => Failure::new(Code::FrameEmpty, "Frame length is 0"),
         FramingError::TooLong { bytes, max } => {
             Failure::new(Code::FrameTooLarge, format!("Frame length {bytes} exceeds {max}"))
@@ -153,7 +153,7 @@ fn put_response_head(request_id: Option<&str>, success: bool, out: &mut Output<'
 mod tests {
     use super::*;
     use crate::output::PendingWarnings;
-    use framegate_adaptor_api::{Chunk, Outbound};
+    use framegate_adaptor_api::session::{Chunk, Outbound};
 
     fn written(out: &mut Output<'_>) -> Vec<u8> {
         out.take_chunks()

@@ -1,6 +1,7 @@
 //! MessageX error codes, and the mapping of broker errors to them.
 
-use framegate_adaptor_api::{AdaptError, LoginError, nearest_name};
+use framegate_adaptor_api::internal::nearest_name;
+use framegate_adaptor_api::{AdaptError, LoginError};
 use framegate_broker::external::EngineFailure;
 use framegate_broker::{BrokerError, Kind};
 

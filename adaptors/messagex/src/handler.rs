@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{FrameAdaptor, ServerState, SessionContext};
+use framegate_adaptor_api::session::SessionContext;
+use framegate_adaptor_api::{FrameAdaptor, ServerState};
 use framegate_broker::{
     Access, BrokerError, CancelReason, ConsumerId, Delivery, Effect, HeaderTable, Kind, Lease, Name, Outcome,
     Position, Principal, Query, Reply, Request, RequestId, Settle,

@@ -1,7 +1,7 @@
 //! Reads one packet per line, on a connection that starts with text. A valid length starts with a zero byte.
 
 use framegate_adaptor_api::internal::{BYTE_ORDER_MARK, strip_byte_order_mark};
-use framegate_adaptor_api::{PREFIX_BYTES, Packet};
+use framegate_adaptor_api::session::{PREFIX_BYTES, Packet};
 
 use crate::errors::{Code, Failure};
 use crate::limits::PAYLOAD_BYTES_MAX;

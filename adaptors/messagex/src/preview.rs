@@ -1,7 +1,8 @@
 //! Shows the message inspector the properties, headers and body that a MessageX consumer receives.
 
+use framegate_adaptor_api::adaptor::Preview;
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor};
 
 use crate::delivery::convert;
 

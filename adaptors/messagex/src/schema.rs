@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use framegate_adaptor_api::read_array;
+use framegate_adaptor_api::internal::read_array;
 
 use crate::errors::{Failure, truncated};
 use crate::json::{self, JsonType};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
+use framegate_adaptor_api::session::{Login, Packet as ParsedPacket, SessionContext, Subscribed};
 use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Packet as ParsedPacket, Progress, Session, SessionContext,
-    SessionError, Subscribed, Welcome, close_code,
+    Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{BrokerError, ConsumerId, Cursor, Effect, FeedItem, Kind, Name, Principal};
 use serde_json::json;

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Held, SUBSCRIPTIONS_MAX};
+use framegate_adaptor_api::session::{Held, SUBSCRIPTIONS_MAX};
 use framegate_broker::{ConsumerId, Cursor, RequestId, SlowConsumerPolicy};
 
 use crate::unsettled::CONSUMER_MAX;

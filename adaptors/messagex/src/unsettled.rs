@@ -11,7 +11,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use framegate_adaptor_api::Unacked;
+use framegate_adaptor_api::session::Unacked;
 use framegate_broker::{ConsumerId, Seq};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 
 use crate::harness::{frame, origin};
 use bytes::Bytes;
-use framegate_adaptor_api::{AdaptError, Adaptors, Egress, Inbound, WireMessage};
+use framegate_adaptor_api::adaptor::{AdaptError, Adaptors, Egress, Inbound, WireMessage};
 use framegate_broker::{Envelope, HeaderTable, HeaderValue, Name};
 use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private};
 use serde_json::{Value, json};

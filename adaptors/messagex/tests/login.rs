@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::harness::{Peer, context};
-use framegate_adaptor_api::{Credentials, LoginError, Secret};
+use framegate_adaptor_api::session::{Credentials, LoginError, Secret};
 use framegate_broker::Request;
 use serde_json::{Value, json};
 
@@ -137,7 +137,7 @@ fn disconnect_times_out_on_stalled_commands() {
 
 #[test]
 fn plugin_names_its_listener_and_checks_its_settings() {
-    let plugin = framegate_adaptor_api::protocols().unwrap()[0];
+    let plugin = framegate_adaptor_api::internal::protocols().unwrap()[0];
     assert_eq!((plugin.name, plugin.mounts[0].name), ("messagex", "messagex"));
     assert_eq!(plugin.mounts[0].default, framegate_adaptor_api::DefaultListener::Port(5678));
     assert!(plugin.validate(&Value::Null).is_ok());

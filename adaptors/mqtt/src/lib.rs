@@ -19,8 +19,7 @@ mod topic;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::host::ConfigImport;
-use framegate_adaptor_api::internal::BrokerHooks;
+use framegate_adaptor_api::internal::{BrokerHooks, ConfigImport};
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, submit_bundled};
 
 use crate::session::MqttSession;

@@ -1,7 +1,8 @@
 //! Shows the message inspector the topic, QoS, properties and payload that a 5.0 subscriber receives.
 
+use framegate_adaptor_api::adaptor::Preview;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor};
 
 use crate::adaptor::{Head, convert_foreign};
 use crate::codec::property::{self, Property, Value};

@@ -58,9 +58,10 @@ submit_bundled! {
 
 #[cfg(test)]
 mod tests {
-    use framegate_adaptor_api::host::protocols;
+    use framegate_adaptor_api::adaptor::Adaptors;
+    use framegate_adaptor_api::internal::protocols;
+    use framegate_adaptor_api::inventory;
     use framegate_adaptor_api::sharding::VhostRoutes;
-    use framegate_adaptor_api::{Adaptors, inventory};
 
     use super::*;
 

@@ -10,14 +10,15 @@ use std::time::Duration;
 use framegate_adaptor_api::axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use framegate_adaptor_api::broker::lock::LockExt as _;
 use framegate_adaptor_api::connections::LogLimit;
+use framegate_adaptor_api::state::Counter;
 use framegate_adaptor_api::tokio::sync::Notify;
 use framegate_adaptor_api::tokio::task::AbortHandle;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Attempt, Endpoint, HttpClient, Payload, RetryPolicy, Signature, Verdict,
 };
 use framegate_adaptor_api::{
-    AdaptError, Counter, FrameAdaptor, HttpContext, Inbound, ServerState, WireRef, now_ms, payload, tokio,
-    tracing,
+    AdaptError, FrameAdaptor, HttpContext, Inbound, ServerState, WireRef, payload, tokio, tracing,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -1,9 +1,10 @@
 //! The compliance suite, with STOMP's samples and scenarios.
 
+use framegate_adaptor_api::adaptor::{Adaptors, WireMessage};
 use framegate_adaptor_api::compliance::{
     Samples, Scenario, Transcripts, check_adaptors, check_scenarios, check_sessions,
 };
-use framegate_adaptor_api::{Adaptors, WireMessage, protocols};
+use framegate_adaptor_api::internal::protocols;
 
 const CONNECT: &str = "CONNECT\naccept-version:1.2\n\n\0";
 

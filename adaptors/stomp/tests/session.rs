@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use framegate_adaptor_api::Serve;
 use framegate_adaptor_api::broker::{BrokerError, Effect, Reply};
+use framegate_adaptor_api::internal::protocols;
 use framegate_adaptor_api::serde_json::Value;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
-use framegate_adaptor_api::{Serve, protocols};
 
 const BODY_BYTES_MAX: usize = 1000;
 

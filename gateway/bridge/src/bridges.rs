@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::external::TopicSink;
 use framegate_broker::{Broker, BrokerError, Name, Principal};
 use framegate_engine::{EngineError, TopicEngine};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::{Broker, BrokerError, Name, Principal, Reply, Request};
 use framegate_engine::{EngineError, TopicEngine};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use framegate_adaptor_api::Adaptors;
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_bridge::{BridgeSettings, Bridges, EngineStatus, RecordFormat};
 use framegate_broker::external::ExternalTopics;
 use framegate_broker::{

@@ -1,6 +1,6 @@
 //! Authorization by tags, and the log of administrative changes.
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::Principal;
 
 use crate::{Error, Management};

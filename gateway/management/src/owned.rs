@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::{Cleanup, OwnedServices, Warnings};
+use framegate_adaptor_api::Warnings;
+use framegate_adaptor_api::internal::{Cleanup, OwnedServices};
 use framegate_broker::{Name, Principal};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

@@ -2,7 +2,7 @@
 
 use axum::Router;
 use framegate_adaptor_api::HttpContext;
-use framegate_adaptor_api::host::is_active;
+use framegate_adaptor_api::internal::is_active;
 use framegate_adaptor_api::openapi::Document;
 use futures_util::future::BoxFuture;
 use serde_json::Value;

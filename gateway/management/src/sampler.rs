@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::routes::Routes;
 use framegate_broker::{
     Broker, BrokerError, ConsumerInfo, Name, Principal, Statistics, TopicStats, Transfer, TransferPath,

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use framegate_adaptor_api::{Adaptors, HttpContext, ServerState, task};
+use framegate_adaptor_api::adaptor::Adaptors;
+use framegate_adaptor_api::internal::task;
+use framegate_adaptor_api::{HttpContext, ServerState};
 use framegate_broker::{Broker, Principal, QueueType};
 use futures_util::future::BoxFuture;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::Adaptors;
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_bridge::{BridgeSettings, Bridges, RecordFormat};
 use framegate_broker::external::ExternalTopics;
 use framegate_broker::{Broker, BrokerError, Name};

@@ -3,9 +3,11 @@
 
 use std::path::Path;
 
-use framegate_adaptor_api::host::{ConfigImport, Importer};
-use framegate_adaptor_api::internal::{config_imports, decode_text};
-use framegate_adaptor_api::{Adaptors, OpenImport, imports, protocols};
+use framegate_adaptor_api::adaptor::Adaptors;
+use framegate_adaptor_api::import::OpenImport;
+use framegate_adaptor_api::internal::{
+    ConfigImport, Importer, config_imports, decode_text, imports, protocols,
+};
 use framegate_broker::{Follower, Name, Principal};
 
 use crate::auth::AuthSettings;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use futures_util::future::{join, join_all};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use framegate_adaptor_api::internal::Reloads;
-use framegate_adaptor_api::{Adaptors, Authenticator, Protocol, ServerState, UnfinishedBudget, protocols};
+use framegate_adaptor_api::adaptor::Adaptors;
+use framegate_adaptor_api::internal::{Reloads, protocols};
+use framegate_adaptor_api::session::UnfinishedBudget;
+use framegate_adaptor_api::{Authenticator, Protocol, ServerState};
 use framegate_broker::routes::Routes;
 use framegate_storage::ShardStore;
 use tokio::sync::watch;
@@ -115,7 +117,7 @@ impl Setup {
         cancelled: watch::Receiver<bool>,
     ) -> Result<Shutdown, FatalError> {
         self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        for &(bundled, plugin) in framegate_adaptor_api::host::replaced_protocols() {
+        for &(bundled, plugin) in framegate_adaptor_api::internal::replaced_protocols() {
             tracing::info!(protocol = bundled.name, plugin, "an outside plugin replaces a bundled protocol");
         }
         if self.config.auth.allow_anonymous {

@@ -6,7 +6,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use framegate_adaptor_api::{Adaptors, Egress, WireMessage, readable};
+use framegate_adaptor_api::adaptor::{Adaptors, Egress, WireMessage, readable};
 use framegate_broker::{Envelope, Name, Origin};
 use framegate_frame::{Frame, Limits};
 

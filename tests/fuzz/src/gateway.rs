@@ -11,12 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use framegate_adaptor_api::internal::broker_hooks;
+use framegate_adaptor_api::internal::{DriverDeps, DriverMetrics, broker_hooks, drive_stream, protocols};
+use framegate_adaptor_api::session::{SessionContext, WebSocketRequest};
+use framegate_adaptor_api::state::Views;
 use framegate_adaptor_api::testing::session_context;
-use framegate_adaptor_api::{
-    Authenticator, Credentials, DriverDeps, DriverMetrics, HttpContext, LoginError, Serve, Session,
-    SessionContext, Views, WebSocketRequest, drive_stream, protocols,
-};
+use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, Serve, Session};
 use framegate_broker::{Broker, Config, Name, Principal, Query, Request};
 use framegate_storage_memory::MemoryStore;
 use serde_json::Value;

@@ -39,7 +39,7 @@ fn listeners() -> String {
         "on",
         "The console, the [admin API](admin-api.md) and [metrics](metrics.md)",
     ]);
-    let mut protocols = framegate_adaptor_api::protocols().expect("the registry");
+    let mut protocols = framegate_adaptor_api::internal::protocols().expect("the registry");
     protocols.sort_by_key(|protocol| protocol.name);
     for protocol in protocols {
         let is_http = |name: &str| {

@@ -3,7 +3,7 @@
 //! The names of her objects contain `alice`, and their contents contain `classified`. Only her
 //! topics have the text [`EVENT`].
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::messagex::MessageX;
 use harness::peers::mqtt;
 use harness::receiver::Receiver;

@@ -200,7 +200,7 @@ fn the_table_lists_every_command_and_route() {
             }
         }
     }
-    for protocol in framegate_adaptor_api::protocols().expect("the registry") {
+    for protocol in framegate_adaptor_api::internal::protocols().expect("the registry") {
         if !rows.iter().any(|row| row.transport.starts_with(protocol.name)) {
             missing.push(format!("[{}]", protocol.name));
         }

@@ -1,6 +1,6 @@
 //! Positions and times in history.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{message, v5};
 use harness::receiver::Receiver;

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::{Options, http, wait_until};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! User names in presence, and join and leave events.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::client::column;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::v5;

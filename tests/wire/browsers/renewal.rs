@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use framegate_adaptor_api::connections::Tracked;
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::messagex::MessageX;
 use harness::sse::Sse;
 use harness::websocket::Ws;

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::messagex::MessageX;
 use harness::sse::{Event, Sse};
 use harness::wait::WAIT_MAX;

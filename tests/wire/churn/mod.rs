@@ -8,7 +8,7 @@ mod jwt_cache;
 mod objects;
 mod rounds;
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::{Gateway, Options};
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};

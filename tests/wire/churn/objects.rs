@@ -1,6 +1,6 @@
 //! Objects with new names are created, used, and then deleted or left to expire.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::bunqueue::Bunqueue;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{message, v5};

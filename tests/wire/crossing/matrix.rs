@@ -31,7 +31,7 @@ const TO_QUEUES_ONLY: [&str; 1] = ["bunqueue"];
 #[test]
 fn every_registered_protocol_is_in_the_matrix() {
     let covered: BTreeSet<_> = peers().iter().map(|p| p.protocol).collect();
-    let protocols = framegate_adaptor_api::protocols().expect("registry");
+    let protocols = framegate_adaptor_api::internal::protocols().expect("registry");
     let mut registered: BTreeSet<_> =
         protocols.iter().map(|p| p.name).filter(|name| !harness::lines::EXAMPLES.contains(name)).collect();
     // AMQP 1.0 has its own adaptor, but shares the registration of `amqp`.

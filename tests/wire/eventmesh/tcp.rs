@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use base64::Engine as _;
-use framegate_adaptor_api::{Adaptors, Egress, WireMessage};
+use framegate_adaptor_api::adaptor::{Adaptors, Egress, WireMessage};
 use framegate_broker::{Envelope, HeaderTable, Name, Origin};
 use framegate_frame::{Frame, FrameKind, Limits};
 use harness::eventmesh::{EventMesh, Generation, Package, mesh_message, user_agent};

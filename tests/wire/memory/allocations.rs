@@ -3,7 +3,7 @@
 //! Each client waits for one message before it sends the next. Nothing is batched then, which is the most
 //! expensive case, so the counts hold at any load.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, PERSISTENT};
 use harness::bunqueue::{Bunqueue, map};
 use harness::http::Publisher;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::protocols;
+use framegate_adaptor_api::session::{Serve, WebSocketRequest};
 use framegate_adaptor_api::testing::session_context;
-use framegate_adaptor_api::{Serve, WebSocketRequest, protocols};
 use harness::gateway::run;
 use harness::peers::mqtt::*;
 use harness::{Gateway, Options};

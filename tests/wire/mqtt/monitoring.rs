@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use framegate_adaptor_api::Serve;
 use framegate_adaptor_api::broker::{Effect, Reply};
+use framegate_adaptor_api::internal::protocols;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
-use framegate_adaptor_api::{Serve, protocols};
 use harness::amqp_spec::PERSISTENT;
 use harness::peers::amqp::Amqp;
 use harness::peers::mqtt::*;

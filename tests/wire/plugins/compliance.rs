@@ -18,7 +18,8 @@ fn every_registered_adaptor_and_session_complies() {
 }
 
 fn assert_complies(scenario: Scenario) {
-    check_scenarios(&framegate_adaptor_api::protocols().expect("a valid registry"), &[scenario]).assert();
+    check_scenarios(&framegate_adaptor_api::internal::protocols().expect("a valid registry"), &[scenario])
+        .assert();
 }
 
 fn length(bytes: usize) -> [u8; 4] {

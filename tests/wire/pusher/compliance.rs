@@ -1,7 +1,8 @@
 //! Runs the compliance suite with Pusher's messages.
 
+use framegate_adaptor_api::adaptor::{Adaptors, WireMessage};
 use framegate_adaptor_api::compliance::{Samples, Scenario, check_adaptors, check_scenarios};
-use framegate_adaptor_api::{Adaptors, WireMessage, protocols};
+use framegate_adaptor_api::internal::protocols;
 use serde_json::json;
 
 #[test]

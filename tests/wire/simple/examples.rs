@@ -5,10 +5,11 @@ mod lines;
 #[path = "../../../docs/examples/redis.rs"]
 mod redis;
 
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::compliance::{
     Samples, Scenario, Transcripts, check_adaptors, check_scenarios, check_sessions,
 };
-use framegate_adaptor_api::{Adaptors, Protocol, WireMessage};
+use framegate_adaptor_api::{Protocol, WireMessage};
 
 const QUEUE: &str = Scenario::QUEUE;
 const TOPIC: &str = Scenario::TOPIC;

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use framegate_adaptor_api::internal::route_hooks;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{Inbound, ServerState, StatusLists, Views};
+use framegate_adaptor_api::state::{StatusLists, Views};
+use framegate_adaptor_api::{Inbound, ServerState};
 use framegate_broker::routes::{Endpoint, RouteSpec, Routes};
 use framegate_broker::{
     Broker, BrokerError, Config, HeaderTable, HeaderValue, HeadersFn, Hooks, LoginValidator, Name, Principal,

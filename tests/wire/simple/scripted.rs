@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::{BrokerError, ConnectionId, Credit, Kind, PublishKind};
+use framegate_adaptor_api::internal::open_simple;
 use framegate_adaptor_api::prelude::*;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
-use framegate_adaptor_api::{Serve, WireField, simple};
+use framegate_adaptor_api::{Serve, WireField};
 use serde_json::Value;
 
 fn context(anonymous: bool) -> SessionContext {
@@ -122,7 +123,7 @@ fn the_mistakes_of_a_protocol_are_harmless_or_close_the_connection() {
         ("r", ">attribute: \"~a\" is reserved", true),
         ("f", ">two lines", true),
     ] {
-        let mut script = SessionScript::new(simple::open::<Careless>("lines", &context, None));
+        let mut script = SessionScript::new(open_simple::<Careless>("lines", &context, None));
         script.open();
         input.bytes().for_each(|byte| script.feed_eagerly(&[byte]));
         assert_eq!((output(&mut script).as_str(), script.has_ended()), (expected, ends));
@@ -162,7 +163,7 @@ impl SimpleProtocol for Quiet {
 fn a_greeting_knows_the_limits_and_a_skipped_event_closes_nothing() {
     for (anonymous, expected) in [(true, "false 986."), (false, "true 986.")] {
         let context = SessionContext { message_bytes_max: 1000, ..context(anonymous) };
-        let mut script = SessionScript::new(simple::open::<Quiet>("lines", &context, None));
+        let mut script = SessionScript::new(open_simple::<Quiet>("lines", &context, None));
         script.open();
         script.feed_eagerly(b"fn");
         assert_eq!((output(&mut script).as_str(), script.has_ended()), (expected, false));
@@ -171,7 +172,7 @@ fn a_greeting_knows_the_limits_and_a_skipped_event_closes_nothing() {
 
 #[test]
 fn a_login_without_credentials_uses_those_of_the_connection() {
-    let mut session = simple::open::<Quiet>("lines", &context(false), Some(Credentials::token("secret")));
+    let mut session = open_simple::<Quiet>("lines", &context(false), Some(Credentials::token("secret")));
     let mut out = Outbound::default();
     session.read(b"l", &mut out).expect("a valid packet");
     assert_eq!(out.login.map(|login| login.credentials), Some(Credentials::token("secret")));
@@ -180,7 +181,7 @@ fn a_login_without_credentials_uses_those_of_the_connection() {
 #[test]
 fn the_announced_body_limit_is_that_of_a_message_without_attributes() {
     let context = SessionContext { message_bytes_max: 1000, ..context(true) };
-    let mut script = SessionScript::new(simple::open::<Quiet>("lines", &context, None));
+    let mut script = SessionScript::new(open_simple::<Quiet>("lines", &context, None));
     script.open();
     let body = vec![0; output(&mut script)["false ".len()..].parse().expect("a number")];
     let inbound = context.adaptors.resolve("lines").decode(WireRef::new(b"", &body)).expect("a message");
@@ -233,7 +234,7 @@ fn a_second_login_explains_that_its_vhost_may_be_on_another_shard() {
 
 #[test]
 fn a_protocol_can_publish_an_ephemeral_event() {
-    let mut script = SessionScript::new(simple::open::<Quiet>("lines", &context(true), None));
+    let mut script = SessionScript::new(open_simple::<Quiet>("lines", &context(true), None));
     script.open();
     script.feed(b"e");
     let Some((_, Request::Publish(publish))) = script.take_requests().pop() else {

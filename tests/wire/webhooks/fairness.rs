@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};

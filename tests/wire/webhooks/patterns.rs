@@ -1,6 +1,6 @@
 //! Webhooks for topic patterns: new topics, restarts, permissions, and the privacy of their backlog.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::BACKLOG_TOPIC_PREFIX;
 use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;

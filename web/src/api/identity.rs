@@ -4,7 +4,8 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{delete, get, post, put};
-use framegate_adaptor_api::{Cleanup, Warnings, now_ms};
+use framegate_adaptor_api::internal::Cleanup;
+use framegate_adaptor_api::util::{Warnings, now_ms};
 use framegate_management::identity::{
     self, Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
 };

@@ -1,7 +1,7 @@
 //! Request bodies and query parameters. `deny_unknown_fields` closes a body's schema, against which the router checks it.
 
 use axum::body::Bytes;
-use framegate_adaptor_api::read_object;
+use framegate_adaptor_api::util::read_object;
 use framegate_broker::{
     Arguments, BindTarget, BindingSpec, BrokerError, ErrorCase, ExchangeKind, ExchangeSpec, HeaderValue,
     Name, Overflow, QueueProperties, QueueSpec, TopicSpec,

@@ -5,7 +5,9 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
-use framegate_adaptor_api::{Adaptors, Egress, FrameAdaptor, Preview, task};
+use framegate_adaptor_api::adaptor::{Adaptors, Preview};
+use framegate_adaptor_api::internal::task;
+use framegate_adaptor_api::{Egress, FrameAdaptor};
 use framegate_broker::{Browsed, Offset, Seq};
 use framegate_frame::Frame;
 use framegate_management::Error;

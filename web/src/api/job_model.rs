@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use framegate_adaptor_api::adaptor::readable;
 use framegate_adaptor_api::payload::{MSGPACK, MediaClass};
-use framegate_adaptor_api::readable;
 use framegate_broker::{JobId, JobInfo, JobQueueStats, JobReason, JobState};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};

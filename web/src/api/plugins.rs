@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use axum::Router;
 use axum::routing::get;
-use framegate_adaptor_api::StatusLists;
+use framegate_adaptor_api::state::StatusLists;
 use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_broker::BACKLOG_TOPIC_PREFIX;
 use framegate_management::Error;

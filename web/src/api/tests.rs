@@ -8,10 +8,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
 use axum::response::Response;
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::internal::broker_hooks;
-use framegate_adaptor_api::{
-    Adaptors, Authenticator, Credentials, HttpContext, LoginError, ServerState, UnfinishedBudget,
-};
+use framegate_adaptor_api::session::UnfinishedBudget;
+use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, ServerState};
 use framegate_broker::{Broker, Config, Grant, Name, Principal};
 use framegate_storage_memory::MemoryStore;
 use http_body_util::BodyExt as _;
@@ -70,7 +70,7 @@ pub(super) fn context(anonymous: bool) -> HttpContext {
         message_bytes_max: 1 << 20,
         stopping: watch::channel(false).1,
         listeners,
-        views: framegate_adaptor_api::Views::default(),
+        views: framegate_adaptor_api::state::Views::default(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! An agent's registration: its card, its owner and how requests reach it.
 
-use framegate_adaptor_api::Owner;
+use framegate_adaptor_api::state::Owner;
 use framegate_broker::{BrokerError, Name, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::connections::LogLimit;
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess, Sink};
-use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     Answer, BrokerError, Consume, ConsumerId, Delivery, Effect, Lease, Name, Outcome, Position, Publish,

@@ -5,8 +5,8 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use framegate_adaptor_api::http::sse::Parser;
-use framegate_adaptor_api::now_ms;
 use framegate_adaptor_api::payload::has_media_prefix;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::{Response, Secret, sign};
 use framegate_frame::names::ID;
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, Response};
+use framegate_adaptor_api::state::Owner;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::Secret;
-use framegate_adaptor_api::{Owner, now_ms};
 use framegate_broker::{Access, Principal};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -102,7 +103,7 @@ async fn read_card(
     body: Body,
 ) -> Result<(Box<RawValue>, Value), Fault> {
     let body = body::read(headers, body, CARD_BYTES_MAX, &gateway.http.budget).await?;
-    let bytes = framegate_adaptor_api::json_tree_bytes(&body);
+    let bytes = framegate_adaptor_api::util::json_tree_bytes(&body);
     if bytes > CARD_TREE_BYTES_MAX {
         let text =
             format!("The card has too many values: it needs {bytes} bytes, of at most {CARD_TREE_BYTES_MAX}");

@@ -3,7 +3,8 @@
 use axum::body::Body;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use framegate_adaptor_api::{UnfinishedBudget, read_body};
+use framegate_adaptor_api::read_body;
+use framegate_adaptor_api::session::UnfinishedBudget;
 
 use crate::jsonrpc::{Fault, FaultKind};
 

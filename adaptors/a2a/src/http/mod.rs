@@ -21,9 +21,9 @@ use axum::routing::any;
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{HttpPeer, Transport};
 use framegate_adaptor_api::http::cors::{self, Cors};
-use framegate_adaptor_api::http::{Query, sse};
+use framegate_adaptor_api::http::{Query, credentials_of, preferred_wait, sse};
 use framegate_adaptor_api::metadata::TraceContext;
-use framegate_adaptor_api::{Credentials, HttpContext, LoginError, credentials_of, preferred_wait};
+use framegate_adaptor_api::{Credentials, HttpContext, LoginError};
 
 use crate::agents::Agent;
 use crate::jsonrpc::{Fault, FaultKind, Method as RpcMethod};

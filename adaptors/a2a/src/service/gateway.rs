@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::LogLimit;
+use framegate_adaptor_api::internal::{Cleanup, OwnedObjects, OwnedServices, task};
 use framegate_adaptor_api::metadata::TraceContext;
-use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
+use framegate_adaptor_api::state::Owner;
+use framegate_adaptor_api::util::rate_limit::KeyedRateLimiter;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess};
-use framegate_adaptor_api::{Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, task};
+use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::{Access, BrokerError, Define, Kind, Principal, Reply, Request};
 use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::watch;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::webhook::{Attempt, Endpoint, Payload, RetryPolicy, Signature, Verdict};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use framegate_adaptor_api::Owner;
+use framegate_adaptor_api::state::Owner;
 use serde_json::{Value, json};
 use uuid::Uuid;
 

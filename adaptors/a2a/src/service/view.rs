@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::StatusLists;
+use framegate_adaptor_api::state::StatusLists;
 use serde_json::{Value, json};
 
 use super::{Gateway, is_live};

@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 
 use bytes::BytesMut;
+use framegate_adaptor_api::adaptor::Preview;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, WireMessage};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, WireMessage};
 
 use super::tables::list_properties;
 use crate::adaptor::DeliveryFormat;

@@ -1,6 +1,6 @@
 //! Queues and streams. Every topic is listed as a stream, because AMQP clients can consume it as one.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{
     BrokerError, Define, Kind, Name, QueueInfo, QueueSpec, QueueType, TopicInfo, TopicSpec,
 };

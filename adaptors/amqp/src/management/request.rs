@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::{Extensions, HeaderMap, Method, StatusCode, header};
-use framegate_adaptor_api::http::{JsonBody, Query};
-use framegate_adaptor_api::{HttpContext, is_origin_allowed};
+use framegate_adaptor_api::http::{HttpContext, JsonBody, Query, is_origin_allowed};
 use framegate_broker::{Access, Define, Kind, Name};
 use framegate_management::identity::{Change, Directory, Identity, Outcome};
 use framegate_management::{Caller, Error, Management, Role, Routing, VhostAdmin};

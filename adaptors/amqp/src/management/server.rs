@@ -1,7 +1,7 @@
 //! The overview, the cluster name, nodes and health checks.
 
 use axum::http::StatusCode;
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::QueueType;
 use framegate_management::identity::{Change, Directory};
 use framegate_management::{Alarm, Error, Management, Node, Role, ShardCall, ShardService};

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use framegate_adaptor_api::Cleanup;
+use framegate_adaptor_api::internal::Cleanup;
 use framegate_management::identity::{
     Change, Directory, Password, PasswordHash, Permission, TopicPermission, User,
 };

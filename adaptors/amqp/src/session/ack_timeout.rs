@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use framegate_adaptor_api::Unacked;
+use framegate_adaptor_api::session::Unacked;
 use framegate_broker::ConsumerId;
 
 use crate::limits::{ACK_CHECK_MAX, ACK_CHECK_MIN};

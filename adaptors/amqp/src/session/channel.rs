@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use framegate_adaptor_api::{Held, Outbound, Unacked};
+use framegate_adaptor_api::session::{Held, Outbound, Unacked};
 use framegate_broker::{
     BrokerError, ConsumerId, Credit, Kind, Name, PoolId, Query, Reply, Request, RequestId,
 };

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
+use framegate_adaptor_api::session::SessionContext;
+use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState};
 use framegate_broker::routes::relay;
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, HeaderTable, Lease, Name, Outcome, Publish, Request, RequestId,

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use framegate_adaptor_api::{Egress, Outbound, Subscribed};
+use framegate_adaptor_api::session::Subscribed;
+use framegate_adaptor_api::{Egress, Outbound};
 use framegate_broker::{ConnectionEvent, ConsumerId, Delivery, Effect, FeedItem, Origin, RequestId};
 
 use super::ack_timeout::check_interval;

@@ -1,6 +1,6 @@
 //! The connection handshake: server properties, SASL credentials and tuning.
 
-use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, Credentials, Outbound, Secret};
+use framegate_adaptor_api::session::{CREDENTIAL_BYTES_MAX, Credentials, Outbound, Secret};
 use framegate_management::identity::JWT_USER_PREFIX;
 
 use super::connection::{Capabilities, ConnectionState};

@@ -30,9 +30,9 @@ mod tx;
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
+use framegate_adaptor_api::session::{Login, SessionContext, Subscribed};
 use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
-    Welcome, close_code,
+    Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem, Name};
 

@@ -3,7 +3,9 @@
 //! A stream consumer is a subscription. Settling a delivery only restores prefetch credit, whatever the
 //! outcome.
 
-use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
+use framegate_adaptor_api::session::Subscribed;
+use framegate_adaptor_api::util::span_ms;
+use framegate_adaptor_api::{Egress, Outbound};
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Define, FeedEvent, Kind, Name, Offset, Query, Reply, Request,
     RequestId, Seq, Subscribe, feed,

@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use framegate_adaptor_api::{Held, Outbound};
+use framegate_adaptor_api::session::{Held, Outbound};
 use framegate_broker::{BrokerError, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, Settle};
 
 use super::channel::{Channel, Mode};

@@ -10,9 +10,9 @@
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
+use framegate_adaptor_api::session::{Login, SessionContext, Subscribed};
 use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
-    Welcome, close_code,
+    Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem, json};
 use serde_json::Value as Json;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
+use framegate_adaptor_api::session::SessionContext;
+use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState};
 use framegate_broker::{BrokerError, ConsumerId, HeaderTable, Name, Request, RequestId};
 use framegate_frame::Limits;
 

@@ -12,7 +12,6 @@ use crate::limits::FRAME_BYTES_MAX;
 ///
 /// # Panics
 /// If an invariant is violated.
-#[doc(hidden)]
 pub fn fuzz_amqp10(input: &[u8]) -> bool {
     let mut is_valid = check_body(input) | check_message(input);
     let mut rest = input;

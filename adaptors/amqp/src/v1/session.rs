@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use framegate_adaptor_api::{Held, Outbound};
+use framegate_adaptor_api::session::{Held, Outbound};
 use framegate_broker::{BrokerError, Reply, RequestId};
 
 use super::codec::{Attach, Begin, Disposition, Flow, Performative, Transfer, descriptor, put_frame};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use framegate_adaptor_api::{Held, Outbound};
+use framegate_adaptor_api::session::{Held, Outbound};
 use framegate_broker::Seq;
 
 use super::codec::{Begin, Flow, Writer, descriptor, put_frame, put_frame_before};

@@ -6,8 +6,9 @@ mod ordering;
 mod qos;
 
 use framegate_adaptor_api::compliance::{self, Random, Transcripts};
+use framegate_adaptor_api::internal::protocols;
+use framegate_adaptor_api::session::{Serve, Subscribed};
 use framegate_adaptor_api::testing::{SessionScript, session_context};
-use framegate_adaptor_api::{Serve, Subscribed, protocols};
 use framegate_amqp as _;
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConnectionOptions, Consume, Credit, Cursor, Define, Delivery, Effect,

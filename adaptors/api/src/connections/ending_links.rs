@@ -29,9 +29,9 @@ impl Drop for Mark {
     }
 }
 
+#[doc(hidden)]
 impl Connections {
     /// Records that the input of a [link](Endpoint::link) has ended, until the result is dropped.
-    #[doc(hidden)]
     #[must_use]
     pub fn mark_link_ending(self: Arc<Self>, link: NonZeroU64) -> impl Send + Sync {
         self.ending_links.links.locked().insert(link);
@@ -40,7 +40,6 @@ impl Connections {
 
     /// Sets how to wait until the node of a link has reported whether its client has left. Only the first call
     /// has an effect.
-    #[doc(hidden)]
     pub fn set_node_query(
         &self,
         query: impl Fn(NonZeroU64) -> BoxFuture<'static, ()> + Send + Sync + 'static,

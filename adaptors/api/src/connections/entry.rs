@@ -75,7 +75,7 @@ impl Entry {
             id,
             endpoint,
             transport,
-            connected_at_ms: crate::now_ms(),
+            connected_at_ms: crate::time::now_ms(),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             node: None,

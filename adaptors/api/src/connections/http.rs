@@ -89,7 +89,6 @@ impl HttpPeer {
 
     /// Like [`track`](Self::track), for an event stream that a mirror may serve. There, it waits until the
     /// shard's owner has applied the connection limits.
-    #[doc(hidden)]
     pub fn track_stream<'a>(
         &'a self,
         context: &'a HttpContext,

@@ -24,7 +24,6 @@ use crate::{Credentials, LoginError};
 const CHANGES_MAX: usize = 256;
 
 /// What the registry of a mirror needs from its node.
-#[doc(hidden)]
 pub trait MirrorHost: Sync {
     /// Returns the mirror's broker.
     fn broker(&self) -> &Broker;
@@ -123,9 +122,9 @@ impl Unreported {
     }
 }
 
+#[doc(hidden)]
 impl Connections {
     /// Makes this the registry of a mirror, whose logins wait for [`Self::report_to_owner`].
-    #[doc(hidden)]
     #[must_use]
     pub fn mirrored(self) -> Self {
         self.table().unreported = Some(Unreported::default());
@@ -133,7 +132,6 @@ impl Connections {
     }
 
     /// Registers the clients at an owner, and serves that owner until the channel ends. Cancel-safe.
-    #[doc(hidden)]
     pub fn report_to_owner<'a>(
         &'a self,
         host: &'a dyn MirrorHost,

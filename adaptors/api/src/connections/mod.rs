@@ -23,7 +23,7 @@ mod http;
 mod log;
 mod losses;
 mod messages;
-mod mirror;
+pub(crate) mod mirror;
 mod notice;
 mod registration;
 mod registry;
@@ -37,8 +37,6 @@ pub use framegate_broker::rate_limit::LogLimit;
 pub use http::{HttpPeer, Tracked};
 pub(crate) use log::Severity;
 pub(crate) use losses::LOSS_COUNTERS;
-#[doc(hidden)]
-pub use mirror::MirrorHost;
 pub use notice::CloseNotice;
 pub(crate) use registration::{Registration, wait_for_expiry};
 pub(crate) use registry::LoginStage;

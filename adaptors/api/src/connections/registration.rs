@@ -276,11 +276,11 @@ async fn expire(connection: ConnectionHandle, at_ms: u64) {
 
 /// Waits until a system time, in ms since the Unix epoch.
 pub(crate) async fn wait_for_expiry(at_ms: u64) {
-    let mut remaining_ms = at_ms.saturating_sub(crate::now_ms());
+    let mut remaining_ms = at_ms.saturating_sub(crate::time::now_ms());
     while remaining_ms > 0 {
         let step_ms = remaining_ms.min(EXPIRY_CHECK_MS);
         tokio::time::sleep(Duration::from_millis(step_ms)).await;
         // A clock that steps back does not extend the credentials.
-        remaining_ms = (remaining_ms - step_ms).min(at_ms.saturating_sub(crate::now_ms()));
+        remaining_ms = (remaining_ms - step_ms).min(at_ms.saturating_sub(crate::time::now_ms()));
     }
 }

@@ -133,7 +133,6 @@ impl Connections {
 
     /// Sets what runs between the timeout of a connection on a [link](Endpoint::link) and the end of its broker
     /// connection. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_timeout_check(
         &self,
         check: impl Fn(NonZeroU64, ConnectionId) -> BoxFuture<'static, ()> + Send + Sync + 'static,
@@ -143,7 +142,6 @@ impl Connections {
 
     /// Sets how to tell whether the requests of a client, direct or on a [link](Endpoint::link), may recently have
     /// waited so long that it gave up. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_stall_check(&self, check: impl Fn(Option<NonZeroU64>) -> bool + Send + Sync + 'static) {
         self.stall_check.get_or_init(|| Box::new(check));
     }

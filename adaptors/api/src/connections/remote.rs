@@ -126,10 +126,10 @@ impl Node {
     }
 }
 
+#[doc(hidden)]
 impl Connections {
     /// Lists the clients of the mirror on `node` until the channel ends or the future is dropped.
     /// `listeners` are the names of this node's listeners.
-    #[doc(hidden)]
     pub fn serve_mirror<'a>(
         &'a self,
         broker: &'a Broker,
@@ -155,14 +155,12 @@ impl Connections {
 
     /// Has the mirrors read the current users and close the connections that have lost their access. Waits for
     /// at most a second.
-    #[doc(hidden)]
     pub fn revalidate_mirrors(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.ask_all(Question::Revalidate))
     }
 
     /// Adds the deliveries of mirrors to the [broker's](framegate_broker::Admin::take_transfers). Waits for at
     /// most a second; a later answer is added when it arrives.
-    #[doc(hidden)]
     pub fn collect_mirror_traffic(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.ask_all(Question::Traffic))
     }

@@ -65,7 +65,6 @@ pub struct Endpoint {
     /// Whether the client uses TLS.
     pub tls: bool,
     /// Identifies the link over which another node forwards the connection. It is for the server only.
-    #[doc(hidden)]
     pub link: Option<NonZeroU64>,
 }
 

@@ -76,7 +76,6 @@ impl Connections {
 
     /// Like [`renew_stream`](Self::renew_stream), and also reaches a stream that a mirror serves. `principal`
     /// must be the result of logging in with `credentials`.
-    #[doc(hidden)]
     pub fn renew_stream_anywhere<'a>(
         &'a self,
         id: &'a str,
@@ -94,7 +93,6 @@ impl Connections {
     }
 
     /// Describes the client of a stream, for the login that renews it.
-    #[doc(hidden)]
     #[must_use]
     pub fn stream_client(&self, id: &str) -> Option<LoginClient> {
         self.stream_entry(id).ok().map(|entry| entry.login_client())

@@ -73,23 +73,8 @@ type Selection = Arc<OnceLock<(Name, u32)>>;
 ///
 /// # Errors
 /// Fails if the connection closes before a vhost is selected, possibly after a failed login.
+#[expect(clippy::too_many_arguments, reason = "there is no broker yet, which `DriverDeps` needs")]
 pub async fn select_vhost<S: AsyncRead + AsyncWrite + Unpin + Send>(
-    stream: &mut S,
-    session: Box<dyn Session>,
-    context: &SessionContext,
-    authenticator: Arc<dyn Authenticator>,
-    vhosts: Arc<[Name]>,
-    stop: watch::Receiver<bool>,
-    metrics: &Arc<DriverMetrics>,
-) -> Result<(Name, Handshake), Option<FailedLogin>> {
-    select_vhost_at(endpoint_of(context), stream, session, context, authenticator, vhosts, stop, metrics)
-        .await
-}
-
-/// Like [`select_vhost`], for a listener whose name does not identify its protocol.
-#[doc(hidden)]
-#[expect(clippy::too_many_arguments, reason = "the signature of `select_vhost` is stable")]
-pub async fn select_vhost_at<S: AsyncRead + AsyncWrite + Unpin + Send>(
     endpoint: Endpoint,
     stream: &mut S,
     session: Box<dyn Session>,
@@ -121,7 +106,7 @@ pub async fn select_vhost_at<S: AsyncRead + AsyncWrite + Unpin + Send>(
     Ok((vhost, Handshake { input, logins, endpoint: None }))
 }
 
-/// Like [`drive_stream`](crate::drive_stream), but first replays `handshake` to the new session.
+/// Like [`drive_stream`](crate::internal::drive_stream), but first replays `handshake` to the new session.
 ///
 /// The driver calls `unwatch` while it pauses reading and no write is pending. The stream then need not wake
 /// the task until it is polled again. The function may do nothing.

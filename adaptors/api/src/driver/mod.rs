@@ -96,7 +96,7 @@ where
 ///
 /// axum's socket can be neither read nor half-closed after the closing handshake. Later input, such as a pong, then
 /// resets the connection, and a lagging client can lose automatically acknowledged deliveries. The WebSockets of
-/// [`register_protocol!`](crate::register_protocol) and [`websocket_router`](crate::host::websocket_router) linger
+/// [`register_protocol!`](crate::register_protocol) and [`websocket_router`](crate::internal::websocket_router) linger
 /// instead, so prefer those.
 pub fn drive_websocket(
     socket: WebSocket,

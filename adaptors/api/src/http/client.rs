@@ -69,7 +69,7 @@ impl HttpContext {
     /// Returns broker time in ms, for comparison with the times in envelopes and jobs.
     #[must_use]
     pub fn broker_now_ms(&self) -> u64 {
-        crate::now_ms().saturating_add_signed(self.broker.clock_offset_ms())
+        crate::time::now_ms().saturating_add_signed(self.broker.clock_offset_ms())
     }
 
     /// Authenticates a request by its `Authorization` header (Bearer or Basic), or else by `query_token`.
@@ -82,7 +82,6 @@ impl HttpContext {
 
     /// Like [`client`](Self::client), and tells a login service which `vhost` the request names. The route still
     /// validates the name and selects that vhost.
-    #[doc(hidden)]
     pub async fn client_for(
         &self,
         vhost: Option<&str>,
@@ -159,7 +158,6 @@ impl Client {
     }
 
     /// Lists a request that a route refuses without asking the broker among the recent problems.
-    #[doc(hidden)]
     pub fn report_refusal(&self, error: &BrokerError) {
         self.broker.report_refusal(&self.principal, &self.vhost, error);
     }

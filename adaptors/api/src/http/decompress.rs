@@ -196,7 +196,8 @@ mod tests {
     use tower::Service as _;
 
     use super::*;
-    use crate::{UnfinishedBudget, read_body};
+    use crate::read_body;
+    use crate::session::UnfinishedBudget;
 
     const LIMIT: usize = 200_000;
 

@@ -36,7 +36,6 @@ pub(crate) fn admit_long_poll() -> Result<(), BrokerError> {
 }
 
 /// The server's view of the end of an HTTP/1 connection's input.
-#[doc(hidden)]
 pub trait EndOfInput: Send + Sync {
     /// Makes the end of input cancel the current request.
     fn cancel_request(&self);
@@ -70,7 +69,6 @@ impl LongPoll {
     }
 
     /// Creates the extension for a server that also reports an end of input that has already arrived.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_input(input: Arc<dyn EndOfInput>) -> Self {
         Self(input)

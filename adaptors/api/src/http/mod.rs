@@ -12,12 +12,12 @@ pub(crate) mod clocks;
 pub mod cors;
 mod decompress;
 mod direct;
-mod endpoints;
+pub(crate) mod endpoints;
 mod engine;
 mod json_body;
 mod leases;
-mod link_leases;
-mod long_poll;
+pub(crate) mod link_leases;
+pub(crate) mod long_poll;
 pub mod openapi;
 pub mod origin;
 mod origin_pattern;
@@ -36,14 +36,8 @@ pub use client::{Client, HttpContext, credentials_of};
 pub use clocks::{Clocks, Tick};
 pub use decompress::{decompress_request, with_decompression};
 pub use direct::DirectRoute;
-#[doc(hidden)]
-pub use endpoints::{Endpoint, Endpoints};
 pub use engine::{EngineTopics, engine_problem};
 pub use json_body::JsonBody;
-#[doc(hidden)]
-pub use link_leases::LinkLeases;
-#[doc(hidden)]
-pub use long_poll::EndOfInput;
 pub(crate) use long_poll::admit_long_poll;
 pub use long_poll::{LongPoll, LongPollLimit, with_long_poll_limit};
 pub use problem::{is_retryable, login_problem, problem, problem_with_reason};

@@ -10,7 +10,7 @@ use framegate_broker::Principal;
 use serde_json::Value;
 
 use super::cors::is_same_origin;
-use super::sse::StreamRoute;
+use super::sse::event_source::StreamRoute;
 use super::{host_name, origin_pattern};
 use crate::session::Secret;
 
@@ -232,7 +232,6 @@ pub fn is_loopback(authority: &str) -> bool {
 
 /// Returns whether nobody can register a host name in public DNS, as DNS rebinding requires: it is an address, has no
 /// dot, or is under `localhost`.
-#[doc(hidden)]
 #[must_use]
 pub fn is_outside_public_dns(name: &str) -> bool {
     name.parse::<IpAddr>().is_ok() || !name.contains('.') || is_loopback(name)
@@ -274,7 +273,6 @@ impl BrowserApi {
     }
 
     /// Declares the route that serves event streams.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_stream(self, route: StreamRoute) -> Self {
         Self { stream: Some(route), ..self }

@@ -21,7 +21,7 @@ use tokio::task::{unconstrained, yield_now};
 use super::leases::ResponseLeases;
 use super::link_leases::LinkLeases;
 use super::problem::problem_with_reason;
-use super::sse::AcksOnWrite;
+use super::sse::response::AcksOnWrite;
 use super::timeout::extend_timeout;
 use crate::connections::wait_for_expiry;
 

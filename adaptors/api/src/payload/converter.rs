@@ -22,7 +22,7 @@ use crate::{Egress, FrameAdaptor};
 /// cannot share one copy.
 const STRUCTURED_BYTES_MAX: usize = 1 << 20;
 
-/// Converts payloads for consumers. Cheap to clone; see [`Adaptors::converter`](crate::Adaptors::converter).
+/// Converts payloads for consumers. Cheap to clone; see [`Adaptors::converter`](crate::adaptor::Adaptors::converter).
 ///
 /// Conversions do not fail: data that is malformed, compressed or larger than 128 MiB as JSON stays as it is.
 /// Consumers share the result for a frame of 256 KiB or more, so write it by reference or in chunks.

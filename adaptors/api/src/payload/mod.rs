@@ -17,7 +17,7 @@ mod cache;
 mod converter;
 mod json;
 mod media;
-mod structured;
+pub(crate) mod structured;
 #[cfg(test)]
 mod tests;
 
@@ -27,5 +27,3 @@ pub use media::{
     CLOUDEVENTS_JSON, JSON, MSGPACK, MediaClass, STRUCTURED_PREFIX, TEXT, compression, essence,
     has_media_prefix,
 };
-#[doc(hidden)]
-pub use structured::is_structured;

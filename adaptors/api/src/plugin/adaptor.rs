@@ -143,7 +143,7 @@ impl AdaptError {
 
 /// Converts one protocol's messages to frames and back, without I/O and without reading a clock.
 ///
-/// A session gets its adaptor once from [`Adaptors::resolve`](crate::Adaptors::resolve) and converts every
+/// A session gets its adaptor once from [`Adaptors::resolve`](crate::adaptor::Adaptors::resolve) and converts every
 /// message through it. Two conversions are required. Override the others to avoid a copy or a second parse.
 ///
 /// # Examples
@@ -276,7 +276,8 @@ mod tests {
     use framegate_frame::{FrameKind, Limits};
 
     use super::*;
-    use crate::{Adaptors, WireField};
+    use crate::WireField;
+    use crate::plugin::registry::Adaptors;
 
     /// Implements only the required methods.
     struct Minimal;

@@ -28,13 +28,11 @@ pub struct Importer {
 }
 
 /// Reads a text file in any encoding that the server accepts.
-#[doc(hidden)]
 pub type ReadText = fn(&Path) -> std::io::Result<String>;
 
 type Convert = fn(&Path, ReadText, &mut Vec<String>) -> Result<serde_json::Value, String>;
 
 /// A converter for another server's configuration file.
-#[doc(hidden)]
 pub struct ConfigImport {
     /// The other server's name on the command line.
     pub server: &'static str,

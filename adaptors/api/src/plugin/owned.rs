@@ -20,7 +20,7 @@ pub enum Cleanup {
     Everything,
 }
 
-/// A protocol's service that stores objects with an [`Owner`](crate::Owner) in one vhost.
+/// A protocol's service that stores objects with an [`Owner`](crate::state::Owner) in one vhost.
 pub trait OwnedObjects: Send + Sync + 'static {
     /// Applies `cleanup` to the objects of `account`. Returns a label, such as `webhook 7`, for each webhook or
     /// agent that remains, or `None` if the service is unavailable.

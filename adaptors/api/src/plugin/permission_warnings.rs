@@ -5,7 +5,6 @@ use super::warnings::Warnings;
 
 impl Warnings {
     /// Checks the permissions of a user or token.
-    #[doc(hidden)]
     pub fn check_permissions(&mut self, owner: &str, patterns: &[&str]) {
         // A control character must not reach the log.
         for pattern in patterns.iter().filter(|pattern| !pattern.contains(char::is_control)) {

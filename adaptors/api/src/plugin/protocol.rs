@@ -278,3 +278,14 @@ impl Protocol {
         Self { package: Some(package), ..self }
     }
 }
+
+/// Registers a [`Protocol`] of this repository, which an outside plugin can replace.
+///
+/// Write `submit_bundled! { Protocol::new(NAME, MOUNTS).adaptor(build) }` in the package `framegate-NAME`. In any other
+/// package, it is the same as `inventory::submit!`.
+#[macro_export]
+macro_rules! submit_bundled {
+    ($protocol:expr) => {
+        $crate::inventory::submit! { $crate::Protocol::bundled($protocol, env!("CARGO_PKG_NAME")) }
+    };
+}

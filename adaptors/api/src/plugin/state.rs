@@ -101,14 +101,13 @@ impl ServerState {
     /// that does not own the shard, it is the owner's time.
     #[must_use]
     pub fn calendar_now_ms(&self) -> u64 {
-        self.0.calendar.get().map_or_else(crate::now_ms, CalendarClock::now_ms)
+        self.0.calendar.get().map_or_else(crate::time::now_ms, CalendarClock::now_ms)
     }
 
     /// Aligns the clocks with a broker. The server calls this once, before it serves a shard.
-    #[doc(hidden)]
     pub fn align_broker_clock(&self, broker: &Broker) {
         self.0.calendar.get_or_init(|| broker.calendar().clone());
-        let broker_ms = crate::now_ms().cast_signed() + broker.clock_offset_ms();
+        let broker_ms = crate::time::now_ms().cast_signed() + broker.clock_offset_ms();
         self.0.broker_offset_ms.store(broker_ms - self.0.clock.now_ms().cast_signed(), Ordering::Relaxed);
     }
 

@@ -13,7 +13,6 @@ struct VhostQueues(OnceLock<(Broker, DefaultType)>);
 
 impl ServerState {
     /// Supplies the answers of [`Self::default_queue_type`] and [`Self::is_declared_stream`].
-    #[doc(hidden)]
     pub fn describe_queues(&self, broker: Broker, default_type: DefaultType) {
         self.get::<VhostQueues>().0.get_or_init(|| (broker, default_type));
     }

@@ -36,7 +36,7 @@ pub trait Authenticator: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether the token behind a [stored grant](crate::Owner) is still trusted in `vhost`, apart from its
+    /// Returns whether the token behind a [stored grant](crate::state::Owner) is still trusted in `vhost`, apart from its
     /// expiry. `reference` is from [`LoginValidator::reference`](framegate_broker::LoginValidator::reference).
     fn accepts_grant(&self, _login: &Principal, _reference: &str, _vhost: &str) -> bool {
         false
@@ -69,7 +69,7 @@ pub trait Authenticator: Send + Sync + 'static {
         self.revoke(actor, vhost, user, ttl)
     }
 
-    /// Returns whether a vhost is known to exist. [`select_vhost`](crate::sharding::select_vhost) asks after
+    /// Returns whether a vhost is known to exist. The server asks after
     /// a login, so that it finds a vhost that was created after the client connected.
     fn has_vhost(&self, _vhost: &str) -> bool {
         false

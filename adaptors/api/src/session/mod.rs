@@ -487,9 +487,9 @@ pub trait Session: Send {
     }
 
     /// Returns how many topic subscriptions the connection may have. A session that allows more than
-    /// [`SUBSCRIPTIONS_MAX`] must [budget](crate::SubscriptionBudget) their memory.
+    /// [`SUBSCRIPTIONS_MAX`] must [budget](crate::session::SubscriptionBudget) their memory.
     fn subscriptions_max(&self) -> usize {
-        crate::SUBSCRIPTIONS_MAX
+        SUBSCRIPTIONS_MAX
     }
 
     /// Returns the bytes of incomplete messages that the session buffers itself. They count towards the

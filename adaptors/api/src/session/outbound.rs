@@ -214,31 +214,10 @@ impl Outbound {
         self.requests.push((id, request));
     }
 
-    /// Adds a subscription that starts as with `Broker::subscribe_filtered`.
-    #[doc(hidden)]
-    pub fn subscribe_filtered(
-        &mut self,
-        consumer: ConsumerId,
-        request: Subscribe,
-        filter: Option<StartFilter>,
-    ) {
-        self.subscribe.push((consumer, request));
-        if let Some(filter) = filter {
-            self.extras.get_or_insert_default().start_filters.push((consumer, filter));
-        }
-    }
-
     pub(crate) fn take_start_filter(&mut self, consumer: ConsumerId) -> Option<StartFilter> {
         let filters = &mut self.extras.as_mut()?.start_filters;
         let index = filters.iter().position(|(id, _)| *id == consumer)?;
         Some(filters.swap_remove(index).1)
-    }
-
-    /// Makes the following requests wait until the requested subscriptions have started or failed. It is for a session
-    /// of WebSocket messages, which cannot leave input unconsumed, and must not be combined with store requests.
-    #[doc(hidden)]
-    pub fn await_subscriptions(&mut self) {
-        self.extras.get_or_insert_default().first_waiting_request.get_or_insert(self.requests.len());
     }
 
     pub(crate) fn take_first_waiting_request(&mut self) -> Option<usize> {
@@ -269,48 +248,6 @@ impl Outbound {
     /// The session must then drop the publish and tell its client.
     pub fn hold_publish(&self, held: &mut Held, publish: &Publish) -> Result<(), BrokerError> {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
-    }
-
-    /// Lists a request that the session refuses without asking the broker among the recent problems.
-    #[doc(hidden)]
-    pub fn report_refusal(&self, error: &BrokerError) {
-        if let Some(account) = &self.account {
-            account.check.report_refusal(error);
-        }
-    }
-
-    /// Like [`report_refusal`](Self::report_refusal), for the messages to one exchange and key.
-    #[doc(hidden)]
-    pub fn report_refusal_at(&self, error: &BrokerError, exchange: &Name, key: &Name) {
-        if let Some(account) = &self.account {
-            account.check.report_refusal_at(error, exchange, key);
-        }
-    }
-
-    /// Checks a publish that the session submits in any case, without listing its refusal a second time.
-    #[doc(hidden)]
-    pub fn predict_publish(&self, publish: Publish) -> Result<(), BrokerError> {
-        self.account.as_ref().map_or(Ok(()), |account| account.check.predict(publish))
-    }
-
-    /// Refuses a definition that the user may not make with any arguments, before the session converts them.
-    #[doc(hidden)]
-    pub fn check_define(&self, define: Define) -> Result<(), BrokerError> {
-        self.account.as_ref().map_or(Ok(()), |account| account.check.check_define(define))
-    }
-
-    /// Returns whether a queue or topic that the session has found earlier is gone. It does not ask the shard.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_deleted(&self, name: &Name) -> bool {
-        self.account.as_ref().is_some_and(|account| !account.check.has_queue_or_topic(name))
-    }
-
-    /// Returns whether a schema of `topic` would refuse the publish.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn violates_schema(&self, topic: &str, publish: &Publish) -> bool {
-        self.account.as_ref().is_some_and(|account| account.check.violates_schema(topic, &publish.frame))
     }
 
     /// If publishers are blocked, returns a future that completes when they may continue. A publish that is
@@ -344,15 +281,6 @@ impl Outbound {
             .unwrap_or_default()
     }
 
-    /// Announces the [`present_users`](Self::present_users) call that follows a successful reply to the next
-    /// presence query, so that a node that does not own the shard can fetch the page with that reply.
-    #[doc(hidden)]
-    pub fn prefetch_present_users(&self, after: Option<&str>, limit: usize) {
-        if let Some(account) = &self.account {
-            account.check.prefetch_present_users(after, limit);
-        }
-    }
-
     /// Makes the last deliveries with automatic acks precede the session's last packet. Call it before writing that.
     /// Otherwise the session gets them after its close or error, when its client may no longer read them.
     ///
@@ -363,13 +291,6 @@ impl Outbound {
     pub fn flush_deliveries(&mut self) -> bool {
         self.wants_delivery_flush = self.has_acked_deliveries;
         self.has_acked_deliveries
-    }
-
-    /// Declares that the protocol may lose a stored session's deliveries with automatic acks, so that no close waits
-    /// for them.
-    #[doc(hidden)]
-    pub fn set_at_most_once(&mut self) {
-        self.is_at_most_once = true;
     }
 
     /// Closes after writing.
@@ -452,22 +373,8 @@ impl Outbound {
         std::mem::take(&mut self.wants_feed_positions)
     }
 
-    /// Names a pull whose reply the session has not received. Call it from [`Session::closed`](crate::Session::closed)
-    /// or [`Session::drain`](crate::Session::drain). The broker requeues what the pull has taken, without counting an
-    /// attempt, so the session must not pass it to the client.
-    #[doc(hidden)]
-    pub fn abandon_pull(&mut self, consumer: ConsumerId) {
-        self.extras.get_or_insert_default().unanswered_pulls.push(consumer);
-    }
-
     pub(crate) fn take_unanswered_pulls(&mut self) -> Vec<ConsumerId> {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.unanswered_pulls)).unwrap_or_default()
-    }
-
-    /// Pauses a subscription before its next item, until [`resume_feed`](Self::resume_feed) names it.
-    #[doc(hidden)]
-    pub fn pause_feed(&mut self, consumer: ConsumerId) {
-        self.extras.get_or_insert_default().paused_feeds.push(consumer);
     }
 
     pub(crate) fn take_paused_feeds(&mut self) -> Vec<ConsumerId> {
@@ -540,5 +447,90 @@ impl Outbound {
             self.copied_bytes += self.current.len();
             self.chunks.push(Chunk::Bytes(self.current.split().freeze()));
         }
+    }
+}
+
+/// For the bundled protocols. These methods may change in any release.
+#[doc(hidden)]
+impl Outbound {
+    /// Adds a subscription that starts as with `Broker::subscribe_filtered`.
+    pub fn subscribe_filtered(
+        &mut self,
+        consumer: ConsumerId,
+        request: Subscribe,
+        filter: Option<StartFilter>,
+    ) {
+        self.subscribe.push((consumer, request));
+        if let Some(filter) = filter {
+            self.extras.get_or_insert_default().start_filters.push((consumer, filter));
+        }
+    }
+
+    /// Makes the following requests wait until the requested subscriptions have started or failed. It is for a session
+    /// of WebSocket messages, which cannot leave input unconsumed, and must not be combined with store requests.
+    pub fn await_subscriptions(&mut self) {
+        self.extras.get_or_insert_default().first_waiting_request.get_or_insert(self.requests.len());
+    }
+
+    /// Lists a request that the session refuses without asking the broker among the recent problems.
+    pub fn report_refusal(&self, error: &BrokerError) {
+        if let Some(account) = &self.account {
+            account.check.report_refusal(error);
+        }
+    }
+
+    /// Like [`report_refusal`](Self::report_refusal), for the messages to one exchange and key.
+    pub fn report_refusal_at(&self, error: &BrokerError, exchange: &Name, key: &Name) {
+        if let Some(account) = &self.account {
+            account.check.report_refusal_at(error, exchange, key);
+        }
+    }
+
+    /// Checks a publish that the session submits in any case, without listing its refusal a second time.
+    pub fn predict_publish(&self, publish: Publish) -> Result<(), BrokerError> {
+        self.account.as_ref().map_or(Ok(()), |account| account.check.predict(publish))
+    }
+
+    /// Refuses a definition that the user may not make with any arguments, before the session converts them.
+    pub fn check_define(&self, define: Define) -> Result<(), BrokerError> {
+        self.account.as_ref().map_or(Ok(()), |account| account.check.check_define(define))
+    }
+
+    /// Returns whether a queue or topic that the session has found earlier is gone. It does not ask the shard.
+    #[must_use]
+    pub fn is_deleted(&self, name: &Name) -> bool {
+        self.account.as_ref().is_some_and(|account| !account.check.has_queue_or_topic(name))
+    }
+
+    /// Returns whether a schema of `topic` would refuse the publish.
+    #[must_use]
+    pub fn violates_schema(&self, topic: &str, publish: &Publish) -> bool {
+        self.account.as_ref().is_some_and(|account| account.check.violates_schema(topic, &publish.frame))
+    }
+
+    /// Announces the [`present_users`](Self::present_users) call that follows a successful reply to the next
+    /// presence query, so that a node that does not own the shard can fetch the page with that reply.
+    pub fn prefetch_present_users(&self, after: Option<&str>, limit: usize) {
+        if let Some(account) = &self.account {
+            account.check.prefetch_present_users(after, limit);
+        }
+    }
+
+    /// Declares that the protocol may lose a stored session's deliveries with automatic acks, so that no close waits
+    /// for them.
+    pub fn set_at_most_once(&mut self) {
+        self.is_at_most_once = true;
+    }
+
+    /// Names a pull whose reply the session has not received. Call it from [`Session::closed`](crate::Session::closed)
+    /// or [`Session::drain`](crate::Session::drain). The broker requeues what the pull has taken, without counting an
+    /// attempt, so the session must not pass it to the client.
+    pub fn abandon_pull(&mut self, consumer: ConsumerId) {
+        self.extras.get_or_insert_default().unanswered_pulls.push(consumer);
+    }
+
+    /// Pauses a subscription before its next item, until [`resume_feed`](Self::resume_feed) names it.
+    pub fn pause_feed(&mut self, consumer: ConsumerId) {
+        self.extras.get_or_insert_default().paused_feeds.push(consumer);
     }
 }

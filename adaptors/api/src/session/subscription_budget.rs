@@ -15,7 +15,7 @@ use super::budget::UnfinishedBudget;
 #[derive(Default)]
 struct Charged(AtomicUsize);
 
-/// The memory that all sessions share for their subscriptions beyond [`SUBSCRIPTIONS_MAX`](crate::SUBSCRIPTIONS_MAX).
+/// The memory that all sessions share for their subscriptions beyond [`SUBSCRIPTIONS_MAX`](crate::session::SUBSCRIPTIONS_MAX).
 pub struct SubscriptionBudget {
     charged: Arc<Charged>,
     input: UnfinishedBudget,

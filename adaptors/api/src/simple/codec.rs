@@ -12,7 +12,9 @@ use super::event::Failure;
 use super::input::{FIELD_BYTES_MAX, Shortfall};
 use super::{Commands, Event, Input, Message, Opening, Output, ParseError, SimpleProtocol};
 use crate::payload::{Accept, Converter};
-use crate::{Adaptors, Egress, FrameAdaptor, MessageFormat, Outbound, metadata};
+use crate::plugin::registry::Adaptors;
+use crate::session::MessageFormat;
+use crate::{Egress, FrameAdaptor, Outbound, metadata};
 
 /// A [`SimpleProtocol`] that keeps the contexts of its unanswered commands.
 pub(super) trait Protocol: Send {

@@ -7,7 +7,8 @@ use framegate_broker::{BrokerError, Name, Outcome, Publish};
 use framegate_frame::FrameError;
 
 use super::event::Failure;
-use crate::{AdaptError, Credentials, FrameAdaptor, Inbound, Login, WireField, WireRef};
+use crate::session::Login;
+use crate::{AdaptError, Credentials, FrameAdaptor, Inbound, WireField, WireRef};
 
 /// The limit on the commands of one packet, and on unanswered commands.
 pub(super) const COMMANDS_MAX: usize = 1024;

@@ -9,7 +9,7 @@
 //! - **Replies.** Every command gets one [`Event::Done`] or [`Event::Failed`], in the order of the commands.
 //! - **Order.** A subscription's messages are in order, but those of different subscriptions are not, and a
 //!   reply may overtake them. See [`Command::Flush`].
-//! - **Messages** are persistent, and pass through a [`FrameAdaptor`] that is registered
+//! - **Messages** are persistent, and pass through a [`FrameAdaptor`](crate::FrameAdaptor) that is registered
 //!   under the protocol's name. Those of other protocols are converted as the server's `[conversion]` says.
 //! - **Flow control.** While the broker blocks publishers, a publish waits, and so do later commands. On a
 //!   connection that consumes a queue it fails with `blocked` instead, so that acknowledgements still pass.
@@ -24,12 +24,13 @@
 //! | Commands per packet, and unanswered commands before reading pauses | 1,024 |
 //! | Topic subscriptions per connection | 1,000; those beyond 100 count against `limits.unfinished_bytes_max` |
 //!
-//! Implement [`Session`] instead if the protocol needs timers, pulls, priorities, delays, transactions,
+//! Implement [`Session`](crate::Session) instead if the protocol needs timers, pulls, priorities, delays, transactions,
 //! exchanges, the key-value store or an adaptor of its own.
 
 mod adaptor;
 mod codec;
 mod command;
+pub(crate) mod constructors;
 mod event;
 mod flush;
 mod group;
@@ -37,15 +38,11 @@ mod input;
 mod opening;
 mod session;
 
-use std::sync::Arc;
-
-use self::codec::Typed;
 pub use self::command::{Command, Commands};
 pub use self::event::{Event, Message, Output};
 pub use self::input::{Input, ParseError};
 pub use self::opening::{Opening, read_settings};
-use self::session::SimpleSession;
-use crate::{Credentials, FrameAdaptor, MessageFormat, Session, SessionContext, WebSocketRequest};
+use crate::session::MessageFormat;
 
 /// The parser and the writer of a protocol. Each connection has its own value, which starts as the default.
 pub trait SimpleProtocol: Default + Send + 'static {
@@ -100,7 +97,7 @@ pub trait SimpleProtocol: Default + Send + 'static {
     fn write(&mut self, event: Event<'_, Self::Context>, out: &mut Output<'_>);
 }
 
-/// Registers a [`SimpleProtocol`] with its listeners and its [`FrameAdaptor`]. Call it outside any function.
+/// Registers a [`SimpleProtocol`] with its listeners and its [`FrameAdaptor`](crate::FrameAdaptor). Call it outside any function.
 ///
 /// `register_protocol!(Lines, name: "lines", tcp: 7000, websocket: 7001);` adds the TCP listener `lines`, and
 /// the listener `lines-ws`, which carries the same byte stream in WebSocket messages at the path `/lines`.
@@ -150,7 +147,7 @@ macro_rules! register_protocol {
         const _: () = {
             const MOUNTS: &[$crate::Mount] = &[
                 $($crate::Mount::stream($name, $crate::DefaultListener::Off($tcp), |context| {
-                    $crate::simple::open::<$protocol>($name, context, None)
+                    $crate::internal::open_simple::<$protocol>($name, context, None)
                 }),)?
                 $($crate::Mount::websocket(
                     concat!($name, "-ws"),
@@ -158,43 +155,15 @@ macro_rules! register_protocol {
                     // The first element is the given value, or else the default.
                     [$($path,)? concat!("/", $name)][0],
                     [$(&$subprotocols as &[&str],)? &[] as &[&str]][0],
-                    |context, request| Ok($crate::simple::open_websocket::<$protocol>($name, context, request)),
+                    |context, request| Ok($crate::internal::open_simple_websocket::<$protocol>($name, context, request)),
                 ),)?
                 $($crate::Mount::http(concat!($name, "-http"), $crate::DefaultListener::Off($http), $routes),)?
             ];
             $crate::inventory::submit! {
                 $crate::Protocol::new($name, MOUNTS)
                     $(.check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
-                    .adaptor(|| $crate::simple::adaptor($name))
+                    .adaptor(|| $crate::internal::simple_adaptor($name))
             }
         };
     };
-}
-
-#[doc(hidden)]
-#[must_use]
-pub fn open<P: SimpleProtocol>(
-    name: &'static str,
-    context: &SessionContext,
-    credentials: Option<Credentials>,
-) -> Box<dyn Session> {
-    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, Vec::new())
-}
-
-#[doc(hidden)]
-#[must_use]
-pub fn open_websocket<P: SimpleProtocol>(
-    name: &'static str,
-    context: &SessionContext,
-    request: &WebSocketRequest,
-) -> Box<dyn Session> {
-    let credentials = request.credentials.clone();
-    let query = request.query.clone();
-    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, query)
-}
-
-#[doc(hidden)]
-#[must_use]
-pub fn adaptor(name: &'static str) -> Arc<dyn FrameAdaptor> {
-    Arc::new(adaptor::SimpleAdaptor(name))
 }

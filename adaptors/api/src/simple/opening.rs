@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::SessionContext;
+use crate::session::SessionContext;
 
 /// A new connection, as [`SimpleProtocol::on_open`](super::SimpleProtocol::on_open) sees it.
 pub struct Opening {

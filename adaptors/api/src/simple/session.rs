@@ -24,9 +24,10 @@ use super::group::Join;
 use super::input::FIELD_BYTES_MAX;
 use super::{Event, Input, Opening};
 use crate::connections::{CloseNotice, ConnectionDetails};
+use crate::session::{CREDENTIAL_BYTES_MAX, Held, MessageFormat, SessionContext, Subscribed, Unacked};
 use crate::{
-    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Held, LoginError, MessageFormat, Outbound,
-    Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome, close_code,
+    ConsumeOrDeclare, Credentials, Egress, LoginError, Outbound, Progress, Session, SessionError, Welcome,
+    close_code,
 };
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +38,7 @@ const FRAME_HEADER_BYTES: usize = 14;
 const IDLE_CAPACITY_MAX: usize = 16;
 const SUBSCRIPTIONS_MAX: usize = 1000;
 /// The subscriptions of a connection that are not charged to the server's memory budget.
-const SUBSCRIPTIONS_UNCHARGED: usize = crate::SUBSCRIPTIONS_MAX;
+const SUBSCRIPTIONS_UNCHARGED: usize = crate::session::SUBSCRIPTIONS_MAX;
 /// The id of requests that belong to no command.
 const NO_COMMAND: RequestId = RequestId(0);
 

@@ -7,7 +7,9 @@ use framegate_broker::Principal;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::{HttpContext, Owner, now_ms};
+use crate::HttpContext;
+use crate::owner::Owner;
+use crate::time::now_ms;
 
 /// How often owners are checked without a notification, which an expiring token does not send.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);

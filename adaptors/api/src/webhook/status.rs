@@ -3,7 +3,7 @@
 use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 
-/// A row of the list [`StatusLists::WEBHOOKS`](crate::StatusLists::WEBHOOKS).
+/// A row of the list [`StatusLists::WEBHOOKS`](crate::state::StatusLists::WEBHOOKS).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WebhookStatus {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::endpoint::Attempt;
 use super::retry::Verdict;
-use crate::rate_limit::RateLimiter;
+use crate::util::rate_limit::RateLimiter;
 
 /// The number of consecutive requests that find the receiver unavailable before the sender pauses.
 const PAUSE_THRESHOLD: u32 = 5;

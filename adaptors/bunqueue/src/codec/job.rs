@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Adaptors, FrameAdaptor, ServerState, WireRef};
+use framegate_adaptor_api::{AdaptError, FrameAdaptor, ServerState, WireRef};
 use framegate_broker::{HeaderTable, JobInfo};
 use framegate_frame::Frame;
 

@@ -3,7 +3,7 @@
 //! An empty payload is an invalid command but not a framing error, so the connection stays open.
 
 use bytes::{BufMut as _, BytesMut};
-use framegate_adaptor_api::PREFIX_BYTES;
+use framegate_adaptor_api::session::PREFIX_BYTES;
 
 use crate::limits::PAYLOAD_BYTES_MAX;
 

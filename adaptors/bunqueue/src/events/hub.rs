@@ -4,7 +4,9 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use framegate_adaptor_api::{HttpContext, now_ms, task};
+use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::internal::task;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, Name};
 use serde_json::Value;

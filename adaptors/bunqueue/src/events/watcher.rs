@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Client, HttpContext, now_ms};
+use framegate_adaptor_api::util::now_ms;
+use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     BrokerError, Effect, JobEvent, JobEventKind, JobReply, JobRequest, JobWatch, Name, Principal, Reply,

@@ -1,6 +1,7 @@
 //! Dashboard commands. DashboardQueue combines the replies to several broker requests.
 
-use framegate_adaptor_api::{Outbound, now_ms};
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{
     DlqFilter, DlqList, JobCounts, JobInfo, JobList, JobQueueStats, JobReply, JobRequest, JobState, JobStats,
     Name,

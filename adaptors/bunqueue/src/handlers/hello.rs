@@ -1,6 +1,6 @@
 //! Hello and Ping.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 
 use super::Call;
 use crate::codec::put_string_array;

@@ -1,6 +1,7 @@
 //! Commands for a queue's rate and concurrency limits.
 
-use framegate_adaptor_api::{Outbound, now_ms};
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{JobLimits, JobRate, JobRequest};
 
 use super::Call;

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{JobCounts, JobStats};
 
 use super::hello::VERSION;

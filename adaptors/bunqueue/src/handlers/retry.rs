@@ -1,6 +1,7 @@
 //! RetryDlq with an offset, which lists a page of the DLQ, retries its jobs by id, and repeats.
 
-use framegate_adaptor_api::{Outbound, now_ms};
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{DlqList, JobReply, JobRequest};
 
 use super::{Call, InProgress, Pending, ReplyContext};

@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Outbound, now_ms};
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{JobRequest, JobWorker};
 use uuid::Uuid;
 

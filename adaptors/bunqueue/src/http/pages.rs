@@ -1,6 +1,6 @@
 //! Formats job statistics as the JSON responses of bunqueue's monitoring routes.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{JobQueueStats, JobStats};
 use serde_json::{Value, json};
 

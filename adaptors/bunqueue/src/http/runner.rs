@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
-use framegate_adaptor_api::http::LinkLeases;
+use framegate_adaptor_api::internal::LinkLeases;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::{Client, Outbound, Warnings};
 use framegate_broker::{

@@ -10,10 +10,10 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
-use framegate_adaptor_api::http::{LongPoll, Query, begin_removal, extend_timeout, origin};
-use framegate_adaptor_api::internal::strip_byte_order_mark;
+use framegate_adaptor_api::http::{BodyError, LongPoll, Query, begin_removal, extend_timeout, origin};
+use framegate_adaptor_api::internal::{nearest_name, strip_byte_order_mark};
 use framegate_adaptor_api::metadata::TraceContext;
-use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, nearest_name, read_body};
+use framegate_adaptor_api::{Client, HttpContext, LoginError, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Imports jobs in atomic batches. A rejected batch is retried job by job, so only the invalid jobs are
 //! skipped.
 
-use framegate_adaptor_api::AskBroker;
+use framegate_adaptor_api::import::AskBroker;
 use framegate_broker::{BrokerError, JobReply, JobRequest, Reply, Request, RestoredJob};
 
 use super::database::Database;

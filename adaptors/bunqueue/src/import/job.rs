@@ -199,7 +199,7 @@ mod tests {
     use crate::codec::{MapWriter, put_array_header, put_int};
 
     fn codec() -> JobCodec {
-        JobCodec::new(&framegate_adaptor_api::Adaptors::collect().unwrap(), &Default::default())
+        JobCodec::new(&framegate_adaptor_api::adaptor::Adaptors::collect().unwrap(), &Default::default())
     }
 
     /// Encodes a job with most fields set.

@@ -16,7 +16,10 @@ mod tests;
 use std::path::Path;
 
 use bytes::BytesMut;
-use framegate_adaptor_api::{Adaptors, AskBroker, Import, ServerState, now_ms};
+use framegate_adaptor_api::ServerState;
+use framegate_adaptor_api::adaptor::Adaptors;
+use framegate_adaptor_api::import::{AskBroker, Import};
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::limits::JOBS_COMPLETED_MAX;
 use rusqlite::ToSql;
 

@@ -1,7 +1,7 @@
 //! Imports queue settings, group settings and schedules, without overwriting existing ones.
 
 use bytes::BytesMut;
-use framegate_adaptor_api::AskBroker;
+use framegate_adaptor_api::import::AskBroker;
 use framegate_broker::{
     JobGroup, JobGroupChange, JobQueuePolicy, JobQueuePolicyChange, JobRate, JobReply, JobRequest, Name,
     Reply, Request, Schedule,

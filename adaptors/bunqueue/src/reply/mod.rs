@@ -6,7 +6,7 @@ pub(crate) mod job;
 
 use bytes::{BufMut as _, Bytes};
 pub(crate) use event::{EventFilter, previous_state, put_job_event};
-use framegate_adaptor_api::{Chunk, Outbound};
+use framegate_adaptor_api::session::{Chunk, Outbound};
 use serde_json::json;
 
 use crate::adaptor::parse_fields;

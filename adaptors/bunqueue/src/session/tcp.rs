@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionEnd, Disconnect};
+use framegate_adaptor_api::session::{Login, Secret, SessionContext};
 use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
-    Welcome, close_code,
+    Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{BrokerError, Effect, Principal};
 use subtle::ConstantTimeEq as _;

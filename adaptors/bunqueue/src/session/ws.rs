@@ -17,8 +17,9 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::internal::{LoginClient, strip_byte_order_mark};
+use framegate_adaptor_api::session::Secret;
 use framegate_adaptor_api::sharding::client_stopping;
-use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret, close_code};
+use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, close_code};
 use framegate_broker::{
     BrokerError, Connection, ConnectionCommand, ConnectionEvent, Effect, JobInfo, JobReply, Outbox, Reply,
 };

@@ -3,7 +3,8 @@
 //! A JWT, or one of several tokens of a name, manages a webhook without a queue only if it may read every
 //! queue, or exactly the queues of the token that added the webhook.
 
-use framegate_adaptor_api::{Outbound, now_ms};
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::util::now_ms;
 use uuid::Uuid;
 
 use super::delivery::DeliveryStats;

@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use framegate_adaptor_api::internal::task;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::{Endpoint, Payload, RetryPolicy, Signature, Verdict};
-use framegate_adaptor_api::{now_ms, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{JobEvent, JobEventKind};
 use futures_util::stream::{self, StreamExt as _};
@@ -189,7 +190,8 @@ mod tests {
 
     #[test]
     fn body_describes_the_event() {
-        let codec = JobCodec::new(&framegate_adaptor_api::Adaptors::collect().unwrap(), &Default::default());
+        let codec =
+            JobCodec::new(&framegate_adaptor_api::adaptor::Adaptors::collect().unwrap(), &Default::default());
         let backlog = BacklogBudget::new(WEBHOOK_BYTES_MAX);
         let result = Some(bytes::Bytes::from_static(b"\x81\xA2ok\xC3"));
         let notification =

@@ -11,7 +11,7 @@ mod service;
 mod url;
 
 pub(crate) use command::{WebhookCommand, WebhookResult};
-use framegate_adaptor_api::Owner;
+use framegate_adaptor_api::state::Owner;
 use framegate_adaptor_api::store::Record;
 use framegate_broker::{Access, BrokerError, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};

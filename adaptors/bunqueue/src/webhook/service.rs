@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
+use framegate_adaptor_api::internal::{Cleanup, OwnedObjects, OwnedServices, task};
+use framegate_adaptor_api::state::{Owner, StatusLists};
 use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Endpoint, HttpClient, Sink, WebhookStatus, owners_changed,
 };
-use framegate_adaptor_api::{
-    Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, StatusLists, task,
-};
+use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::{
     Access, BrokerError, Connection, Effect, JobEvent, JobReply, JobRequest, JobWatch, Kind, Name, Principal,
     Reply, Request, RequestId, Role,

@@ -5,8 +5,9 @@ mod channels;
 mod embed;
 
 use bytes::Bytes;
-use framegate_adaptor_api::http::{Endpoint, Endpoints, host_name};
-use framegate_adaptor_api::{Client, HttpContext, Reservation};
+use framegate_adaptor_api::http::{Client, HttpContext, host_name};
+use framegate_adaptor_api::internal::{Endpoint, Endpoints};
+use framegate_adaptor_api::session::Reservation;
 use framegate_broker::{Kind, Name};
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;

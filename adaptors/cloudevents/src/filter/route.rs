@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{Adaptors, Egress, ServerState};
+use framegate_adaptor_api::{Egress, ServerState};
 use framegate_broker::Delivery;
 use framegate_broker::routes::Predicate;
 

@@ -1,8 +1,9 @@
 //! Admits a request by its origin, and logs it in.
 
 use axum::http::{Extensions, HeaderMap, Method, header};
+use framegate_adaptor_api::http::credentials_of;
 use framegate_adaptor_api::http::origin::{self, DefaultLogin, FORGERY_DETAIL, OriginAccess, REFUSAL_DETAIL};
-use framegate_adaptor_api::{Client, Credentials, credentials_of};
+use framegate_adaptor_api::{Client, Credentials};
 
 use super::Context;
 use super::problem::Problem;

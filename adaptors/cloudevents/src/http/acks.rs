@@ -12,7 +12,8 @@
 //! once the settlement is durable. A group stores the `delay` of a nack, but a queue does not, so a restart or a
 //! failover makes the message ready at once.
 
-use framegate_adaptor_api::{Client, CompactJson, read_object};
+use framegate_adaptor_api::Client;
+use framegate_adaptor_api::util::{CompactJson, read_object};
 use framegate_broker::internal::JobReport;
 use framegate_broker::{BrokerError, Lease, Outcome, Request, Settle, Token};
 use futures_util::future::join_all;

@@ -3,7 +3,8 @@
 use axum::body::Body;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use framegate_adaptor_api::{BodyError, UnfinishedBudget, read_body};
+use framegate_adaptor_api::http::{BodyError, read_body};
+use framegate_adaptor_api::session::UnfinishedBudget;
 
 use super::problem::Problem;
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
+use framegate_adaptor_api::http::{Call, CallError, Client, preferred_wait};
 use framegate_adaptor_api::metadata::job_failure;
-use framegate_adaptor_api::{Call, CallError, Client, preferred_wait};
 use framegate_broker::{Answer, Publish};
 use framegate_frame::Frame;
 use framegate_frame::names::{EMCORRELATIONID, REPLYTO};

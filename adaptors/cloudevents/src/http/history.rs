@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use axum::body::Body;
 use axum::http::Response;
-use framegate_adaptor_api::{Client, task};
+use framegate_adaptor_api::Client;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{HISTORY_BYTES_MAX, REMOVAL_OFFSETS_MAX};
 use framegate_broker::{BrokerError, FeedEvent, GroupStart, History, HistoryQuery, Name, Offset};

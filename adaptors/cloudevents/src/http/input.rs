@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use framegate_adaptor_api::openapi::Inputs;
+use framegate_adaptor_api::internal::Inputs;
 
 use super::problem::Problem;
 use super::query::{CURSOR_PARAMETERS, Query};

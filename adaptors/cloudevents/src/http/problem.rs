@@ -8,7 +8,7 @@ use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
 use framegate_adaptor_api::http::origin::ANONYMOUS_READER;
 use framegate_adaptor_api::http::{engine_problem, is_retryable};
-use framegate_adaptor_api::{LoginError, TokenFault};
+use framegate_adaptor_api::session::{LoginError, TokenFault};
 use framegate_broker::BrokerError;
 use serde_json::{Map, Value, json};
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use axum::response::IntoResponse as _;
+use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::unwatch_login;
-use framegate_adaptor_api::{Client, RevokeError};
+use framegate_adaptor_api::session::RevokeError;
 use framegate_broker::internal::Action;
 
 use super::Context;

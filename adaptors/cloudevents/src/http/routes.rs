@@ -9,8 +9,8 @@ use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCod
 use axum::routing::any;
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{Connections, HttpPeer, Tracked, Transport};
-use framegate_adaptor_api::http::sse::is_event_source;
 use framegate_adaptor_api::http::{DirectRoute, LongPoll, base_url, extend_timeout, is_retryable};
+use framegate_adaptor_api::internal::is_event_source;
 use framegate_adaptor_api::sharding::{VhostRoutes, client_stopping};
 use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::Name;

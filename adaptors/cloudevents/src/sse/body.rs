@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{CloseNotice, ControlledBody, Disconnect};
+use framegate_adaptor_api::http::{Clocks, Tick};
 use framegate_adaptor_api::internal::LastEventsDeadline;
-use framegate_adaptor_api::{Clocks, Tick, now_ms};
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{Broker, Cursor, Principal};
 use http_body::{Body, Frame};
 use serde_json::json;

@@ -13,11 +13,13 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use bytes::Bytes;
+use framegate_adaptor_api::internal::task;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::{
     Batching, ConnectionPool, Endpoint, Handler, HttpClient, OwnerAccess, Payload, Report, SendError,
     Signature, Throttle, Verdict, Worker,
 };
-use framegate_adaptor_api::{Client, Egress, now_ms, task};
+use framegate_adaptor_api::{Client, Egress};
 use framegate_broker::external::patterns_overlap;
 use framegate_broker::internal::Action;
 use framegate_broker::{
@@ -329,10 +331,11 @@ impl Handler for SubscriptionHandler {
 
 #[cfg(test)]
 mod tests {
+    use framegate_adaptor_api::adaptor::Adaptors;
+    use framegate_adaptor_api::session::UnfinishedBudget;
+    use framegate_adaptor_api::state::Views;
     use framegate_adaptor_api::webhook::Secret;
-    use framegate_adaptor_api::{
-        Adaptors, Authenticator, Credentials, HttpContext, LoginError, ServerState, UnfinishedBudget, Views,
-    };
+    use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, ServerState};
     use framegate_broker::{Broker, Config, ConsumerId, Position, Seq, lost_records};
     use framegate_storage::{Block, BlockFlags, ShardId, ShardStore};
     use framegate_storage_memory::MemoryStore;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::lock::LockExt as _;
 use serde_json::{Value, json};
 

@@ -1,7 +1,8 @@
 //! The stored form of a webhook subscription. Field names are part of the storage format.
 
+use framegate_adaptor_api::state::Owner;
+use framegate_adaptor_api::store;
 use framegate_adaptor_api::webhook::Secret;
-use framegate_adaptor_api::{Owner, store};
 use framegate_broker::internal::DeadLetterStore;
 use framegate_broker::{BACKLOG_TOPIC_PREFIX, BrokerError, GroupSpec, GroupStart, Name, Retry};
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,12 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use framegate_adaptor_api::Client;
+use framegate_adaptor_api::internal::{Cleanup, OwnedObjects, OwnedServices, task};
+use framegate_adaptor_api::state::StatusLists;
 use framegate_adaptor_api::store::RecordStore;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::WebhookStatus;
-use framegate_adaptor_api::{Cleanup, Client, OwnedObjects, OwnedServices, StatusLists, now_ms, task};
 use framegate_broker::internal::DeadLetterStore;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{

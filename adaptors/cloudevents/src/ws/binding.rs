@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::{ConnectionEnd, Disconnect};
+use framegate_adaptor_api::session::{Login, SessionContext};
 use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Welcome,
-    close_code,
+    Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Reply, Request, RequestId,
@@ -296,7 +296,7 @@ impl Session for BindingSession {
     fn subscribed(
         &mut self,
         _consumer: ConsumerId,
-        result: Result<framegate_adaptor_api::Subscribed, framegate_broker::BrokerError>,
+        result: Result<framegate_adaptor_api::session::Subscribed, framegate_broker::BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         self.is_subscribing = false;

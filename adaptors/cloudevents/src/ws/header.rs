@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use framegate_adaptor_api::openapi::unknown_member;
+use framegate_adaptor_api::internal::unknown_member;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;

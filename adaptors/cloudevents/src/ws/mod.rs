@@ -12,7 +12,7 @@ mod subscription;
 mod subscriptions;
 mod write;
 
-use framegate_adaptor_api::{Credentials, Secret, Session, SessionContext, WebSocketRequest};
+use framegate_adaptor_api::session::{Credentials, Secret, Session, SessionContext, WebSocketRequest};
 
 use self::binding::BindingSession;
 use self::publish::Publisher;

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use framegate_adaptor_api::internal::read_array;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Secret, Warnings, json_tree_bytes, read_array, read_object};
+use framegate_adaptor_api::session::Secret;
+use framegate_adaptor_api::util::{Warnings, json_tree_bytes, read_object};
 use framegate_broker::internal::JobReport;
 use framegate_broker::json::TREE_BYTES_MAX;
 use serde::Deserialize;

@@ -208,7 +208,7 @@ impl Pipeline {
 
 #[cfg(test)]
 mod tests {
-    use framegate_adaptor_api::Chunk;
+    use framegate_adaptor_api::session::Chunk;
 
     use super::*;
 

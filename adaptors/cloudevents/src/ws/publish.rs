@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use framegate_adaptor_api::{SessionContext, read_array};
+use framegate_adaptor_api::internal::read_array;
+use framegate_adaptor_api::session::SessionContext;
 use framegate_broker::Name;
 
 use super::op::bad_request;

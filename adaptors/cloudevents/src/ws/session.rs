@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
+use framegate_adaptor_api::session::{SessionContext, Subscribed};
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::{
-    Credentials, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Welcome,
-    close_code, now_ms,
+    Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{
     Answer, BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal,

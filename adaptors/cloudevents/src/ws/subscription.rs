@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use framegate_adaptor_api::{Outbound, SubscriptionCharge};
+use framegate_adaptor_api::session::{Outbound, SubscriptionCharge};
 use framegate_broker::{ConsumerId, Cursor, Seq, SlowConsumerPolicy};
 
 use super::op::{AckMode, Encoding, Subscribe};

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Outbound, SessionContext, Subscribed, SubscriptionBudget};
+use framegate_adaptor_api::session::{Outbound, SessionContext, Subscribed, SubscriptionBudget};
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Credit, Cursor, Delivery, FeedItem, Lease, Name, Outcome, Position,
     PresenceEvent, Principal, Reply, Request, Settle, SlowConsumerPolicy,

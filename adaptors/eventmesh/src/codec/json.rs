@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::{BufMut as _, BytesMut};
+use framegate_adaptor_api::internal::read_members;
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
-use framegate_adaptor_api::read_members;
 use framegate_frame::Limits;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;

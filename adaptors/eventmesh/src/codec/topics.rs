@@ -1,6 +1,7 @@
 //! The topic list in the body of `SUBSCRIBE_REQUEST` and `UNSUBSCRIBE_REQUEST`.
 
-use framegate_adaptor_api::{ServerState, read_array};
+use framegate_adaptor_api::ServerState;
+use framegate_adaptor_api::internal::read_array;
 use framegate_broker::Name;
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -1,7 +1,7 @@
 //! The client description in the body of `HELLO_REQUEST` and `RECOMMEND_REQUEST`.
 
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Credentials, Secret};
+use framegate_adaptor_api::session::{Credentials, Secret};
 use serde::Deserialize;
 
 use crate::convert::parse_accept;

@@ -7,7 +7,8 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, Response, StatusCode, header};
 use axum::routing::any;
-use framegate_adaptor_api::{Client, HttpContext, LoginError, credentials_of};
+use framegate_adaptor_api::http::credentials_of;
+use framegate_adaptor_api::{Client, HttpContext, LoginError};
 use framegate_broker::{GroupInfo, GroupStart, HistoryQuery, Name};
 use serde_json::{Value, json};
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
-use framegate_adaptor_api::http::SegmentedBody;
+use framegate_adaptor_api::http::{Call, CallError, SegmentedBody};
 use framegate_adaptor_api::metadata::job_failure;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Call, CallError, Client, Inbound};
+use framegate_adaptor_api::{Client, Inbound};
 use framegate_broker::{AMQ_TOPIC, Access, BrokerError, Delivery, Kind, Name, Publish};
 use framegate_frame::{Limits, names};
 use serde::Deserialize;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use aws_lc_rs::hmac;
 use axum::http::StatusCode;
 use data_encoding::HEXLOWER_PERMISSIVE;
-use framegate_adaptor_api::rate_limit::RateLimiter;
+use framegate_adaptor_api::util::rate_limit::RateLimiter;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Access, Kind, Name, Principal};
 use framegate_frame::{Frame, names};
@@ -99,7 +99,7 @@ fn is_signed(key: &hmac::Key, frame: &Frame) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use framegate_adaptor_api::Secret;
+    use framegate_adaptor_api::session::Secret;
     use framegate_frame::{FrameKind, Limits};
 
     use super::*;

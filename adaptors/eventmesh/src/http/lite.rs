@@ -9,8 +9,9 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::{begin_removal, hold_for_response};
-use framegate_adaptor_api::{Client, task};
+use framegate_adaptor_api::internal::task;
 use framegate_broker::{
     Access, BrokerError, ConsumerId, Define, Delivery, Fetch, GroupSpec, GroupStart, Kind, Member, Name,
     Outcome, Publish, Reply, Request, TopicSpec,

@@ -9,11 +9,10 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri, header};
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
-use framegate_adaptor_api::http::{Query, extend_timeout};
+use framegate_adaptor_api::http::{Client, HttpContext, Query, credentials_of, extend_timeout, read_body};
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{
-    Client, Credentials, HttpContext, Secret, credentials_of, read_body, read_object,
-};
+use framegate_adaptor_api::session::{Credentials, Secret};
+use framegate_adaptor_api::util::read_object;
 use framegate_broker::{Access, Kind, Name};
 use serde::de::DeserializeOwned;
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::{Inbound, Outbound, ServerState, SessionContext};
+use framegate_adaptor_api::session::SessionContext;
+use framegate_adaptor_api::{Inbound, Outbound, ServerState};
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Delivery, Effect, FeedItem, Lease, Name, Outcome, Position,
     Reply, Request, RequestId, Seq, Settle,

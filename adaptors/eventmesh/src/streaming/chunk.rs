@@ -1,8 +1,8 @@
 //! A chunk of a streamed response, which clients see as JSON and the broker as a frame.
 
 use bytes::Bytes;
-use framegate_adaptor_api::CompactJson;
 use framegate_adaptor_api::http::sse::Event;
+use framegate_adaptor_api::util::CompactJson;
 use framegate_frame::{Frame, FrameError, Limits, StreamChunk};
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::webhook::owner_is_authorized;
-use framegate_adaptor_api::{Client, HttpContext, task};
+use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, BrokerError, Define, Delivery, Kind, Name, Principal, Request, Token};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_adaptor_api::Client;
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{Client, task};
 use framegate_broker::{BrokerError, ConsumerId, Define, Delivery, Fetch, GroupStart, Name, Reply, Request};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until};

@@ -12,12 +12,14 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::metadata::TraceContext;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::{
     Endpoint, Handler, HttpClient, OwnerAccess, Payload, Report, RetryPolicy, Signature, Sink, Verdict,
     Worker,
 };
-use framegate_adaptor_api::{Client, HttpContext, now_ms, task};
+use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Delivery, Name, Principal};

@@ -12,12 +12,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::{Cleanup, OwnedObjects, OwnedServices, task};
 use framegate_adaptor_api::payload::Accept;
+use framegate_adaptor_api::state::{Owner, StatusLists};
 use framegate_adaptor_api::store::Record;
 use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink, WebhookStatus};
-use framegate_adaptor_api::{
-    Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, ServerState, StatusLists, task,
-};
+use framegate_adaptor_api::{Client, HttpContext, ServerState};
 use framegate_broker::internal::Action;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, BrokerError, Define, GroupSpec, Kind, Name, Principal, Request};

@@ -1,8 +1,9 @@
 //! Drives one session without sockets, playing both the client and the broker.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+use framegate_adaptor_api::Serve;
+use framegate_adaptor_api::internal::protocols;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
-use framegate_adaptor_api::{Serve, protocols};
 use framegate_broker::{Delivery, Envelope, Name, Origin, Position, Request, RequestId, Seq};
 use framegate_eventmesh as _;
 use framegate_frame::{Frame, FrameKind, Limits};

@@ -1,6 +1,7 @@
 //! Handles STATS, and builds the payloads of AUTH and PING.
 
-use framegate_adaptor_api::{Credentials, Login, Secret, Welcome, now_ms};
+use framegate_adaptor_api::session::{Credentials, Login, Secret, Welcome};
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{Query, Reply, Request, Stats};
 use serde_json::{Value, json};
 

@@ -10,7 +10,9 @@
 
 use std::borrow::Cow;
 
-use framegate_adaptor_api::{Egress, Subscribed, span_ms};
+use framegate_adaptor_api::Egress;
+use framegate_adaptor_api::session::Subscribed;
+use framegate_adaptor_api::util::span_ms;
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Define, Delivery, FeedEvent, Kind, Name, Offset, Position,
     Query, QueueInfo, Reply, Request, Seq, Subscribe, TopicInfo, feed,

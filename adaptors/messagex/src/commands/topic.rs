@@ -4,7 +4,8 @@
 //! before the server closes the connection.
 
 use bytes::{BufMut as _, BytesMut};
-use framegate_adaptor_api::{Egress, Held, Subscribed};
+use framegate_adaptor_api::Egress;
+use framegate_adaptor_api::session::{Held, Subscribed};
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Cursor, FeedEvent, FeedItem, Request, RequestId, Subscribe,
 };

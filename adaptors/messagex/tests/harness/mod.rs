@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_adaptor_api::adaptor::Adaptors;
+use framegate_adaptor_api::internal::protocols;
+use framegate_adaptor_api::session::{Chunk, SessionContext, UnfinishedBudget};
 use framegate_adaptor_api::{
-    Adaptors, Chunk, LoginError, Outbound, Progress, Serve, ServerState, Session, SessionContext,
-    SessionError, UnfinishedBudget, Welcome, protocols,
+    LoginError, Outbound, Progress, Serve, ServerState, Session, SessionError, Welcome,
 };
 use framegate_broker::{
     BrokerError, ConnectionId, ConsumerId, Delivery, Effect, Envelope, Kind, Name, Origin, Position, Query,

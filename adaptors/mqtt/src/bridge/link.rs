@@ -10,9 +10,10 @@ use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::broker::lock::LockExt as _;
 use framegate_adaptor_api::broker::routes::bridge::{Direction, Phase};
 use framegate_adaptor_api::bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::tokio::sync::watch;
 use framegate_adaptor_api::tokio::time::{Instant, sleep, timeout};
-use framegate_adaptor_api::{task, tokio, tracing};
+use framegate_adaptor_api::{tokio, tracing};
 
 use super::client::{self, CONNECTED, Client, Closed, Connected, DISCONNECTED, ENDED};
 use super::limits::{BRIDGE_CONNECT_TIMEOUT, BRIDGE_RETRY_DELAY_MAX};

@@ -28,7 +28,8 @@ use framegate_adaptor_api::broker::routes::bridge::{Bridge, BridgePlugin, Direct
 use framegate_adaptor_api::broker::{Broker, Envelope, HeaderTable, Name};
 use framegate_adaptor_api::frame::Frame;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{FrameAdaptor, HttpContext, SteadyClock};
+use framegate_adaptor_api::util::SteadyClock;
+use framegate_adaptor_api::{FrameAdaptor, HttpContext};
 
 use self::link::Links;
 pub(crate) use self::url::CLIENT_ID;

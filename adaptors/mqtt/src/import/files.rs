@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use framegate_adaptor_api::host::ReadText;
+use framegate_adaptor_api::internal::ReadText;
 
 /// The first bytes of `mosquitto.db`, when they are read as text.
 const DATABASE_MAGIC: &str = "\0\u{fffd}\0mosquitto db";

@@ -11,7 +11,7 @@ mod users;
 
 use std::path::Path;
 
-use framegate_adaptor_api::host::ReadText;
+use framegate_adaptor_api::internal::ReadText;
 use framegate_adaptor_api::serde_json::{Value, json};
 
 use self::acl::Acl;

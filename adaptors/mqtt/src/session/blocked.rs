@@ -10,7 +10,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use framegate_adaptor_api::broker::Name;
-use framegate_adaptor_api::{Held, Outbound, close_code};
+use framegate_adaptor_api::session::Held;
+use framegate_adaptor_api::{Outbound, close_code};
 
 use super::publishing::TOPIC_ALIASES_MAX;
 use super::{MqttSession, State};

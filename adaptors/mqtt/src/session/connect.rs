@@ -15,8 +15,8 @@ use framegate_adaptor_api::broker::{
     AMQ_TOPIC, KvEntry, Name, Reply, ResumedSession, SessionRequest, SessionSpec, Will,
 };
 use framegate_adaptor_api::bytes::{BufMut as _, BytesMut};
+use framegate_adaptor_api::session::{Authenticator, Credentials, Login, Outbound};
 use framegate_adaptor_api::uuid::Uuid;
-use framegate_adaptor_api::{Authenticator, Credentials, Login, Outbound};
 
 use super::deliveries::OutboundAliases;
 use super::inflight::Inflight;

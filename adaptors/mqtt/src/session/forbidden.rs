@@ -4,7 +4,8 @@
 //! forbidden topic would keep it from publishing anything. A publish that violates a schema is treated alike.
 
 use framegate_adaptor_api::broker::{Name, Retain, Will};
-use framegate_adaptor_api::{Held, Outbound, tracing};
+use framegate_adaptor_api::session::Held;
+use framegate_adaptor_api::{Outbound, tracing};
 
 use super::MqttSession;
 use crate::codec::{Fault, reason};

@@ -22,9 +22,11 @@ use framegate_adaptor_api::broker::{
 };
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, ConnectionEnd, LogLimit};
 use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::session::{Login, MessageFormat, SessionContext};
+use framegate_adaptor_api::util::SteadyClock;
 use framegate_adaptor_api::{
-    Authenticator, Credentials, FrameAdaptor, Login, LoginError, MessageFormat, Outbound, Progress, Session,
-    SessionContext, SessionError, SteadyClock, Welcome, close_code,
+    Authenticator, Credentials, FrameAdaptor, LoginError, Outbound, Progress, Session, SessionError, Welcome,
+    close_code,
 };
 
 use self::acks::Acks;
@@ -485,6 +487,6 @@ impl Session for MqttSession {
     }
 
     fn message_bytes_max(&self) -> usize {
-        self.packet_bytes_max.max(framegate_adaptor_api::MESSAGE_BYTES_MAX)
+        self.packet_bytes_max.max(framegate_adaptor_api::session::MESSAGE_BYTES_MAX)
     }
 }

@@ -1,8 +1,9 @@
 //! The errors of the HTTP API.
 
+use framegate_adaptor_api::LoginError;
 use framegate_adaptor_api::axum::http::StatusCode;
 use framegate_adaptor_api::broker::BrokerError;
-use framegate_adaptor_api::{BodyError, LoginError};
+use framegate_adaptor_api::http::BodyError;
 
 pub(super) struct ApiError {
     pub(super) status: StatusCode,

@@ -1,7 +1,8 @@
 //! Publishes the events of the HTTP API. A request is atomic, and is answered once its events are stored.
 
+use framegate_adaptor_api::WireRef;
 use framegate_adaptor_api::broker::{Access, Publish};
-use framegate_adaptor_api::{WireRef, read_array};
+use framegate_adaptor_api::internal::read_array;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};

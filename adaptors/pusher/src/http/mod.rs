@@ -14,12 +14,11 @@ use framegate_adaptor_api::axum::response::{IntoResponse as _, Response};
 use framegate_adaptor_api::axum::routing::{get, post};
 use framegate_adaptor_api::broker::{Access, BrokerError, Kind, Name};
 use framegate_adaptor_api::connections::LogLimit;
-use framegate_adaptor_api::http::{DirectRoute, Query};
+use framegate_adaptor_api::http::{DirectRoute, Query, problem};
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::sharding::VhostRoutes;
-use framegate_adaptor_api::{
-    Client, FrameAdaptor, HttpContext, LoginError, now_ms, payload, problem, read_body, tracing,
-};
+use framegate_adaptor_api::util::now_ms;
+use framegate_adaptor_api::{Client, FrameAdaptor, HttpContext, LoginError, payload, read_body, tracing};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::{BrokerError, ConsumerId, Request, RequestId, Subscribe, feed};
-use framegate_adaptor_api::rate_limit::RateLimiter;
-use framegate_adaptor_api::{
-    FrameAdaptor, Held, Outbound, SUBSCRIPTIONS_MAX, ServerState, SessionContext, SubscriptionBudget,
-    SubscriptionCharge,
+use framegate_adaptor_api::session::{
+    Held, SUBSCRIPTIONS_MAX, SessionContext, SubscriptionBudget, SubscriptionCharge,
 };
+use framegate_adaptor_api::util::rate_limit::RateLimiter;
+use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -1,9 +1,10 @@
 //! Writes topic events. Each message starts with the channel's name, and the rest is encoded once for all subscribers.
 
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::broker::{FeedEvent, FeedItem};
 use framegate_adaptor_api::bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{AdaptError, Adaptors, Egress, Outbound};
+use framegate_adaptor_api::{AdaptError, Egress, Outbound};
 use serde_json::json;
 
 use crate::NAME;

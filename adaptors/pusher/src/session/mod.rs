@@ -10,7 +10,7 @@ use framegate_adaptor_api::broker::{BrokerError, ConsumerId, Effect, FeedItem};
 use framegate_adaptor_api::connections::{
     ConnectionDetails, ConnectionEnd, ConnectionHandle, Disconnect, DisconnectCause,
 };
-use framegate_adaptor_api::{
+use framegate_adaptor_api::session::{
     Authenticator, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
     WebSocketRequest, Welcome,
 };

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use framegate_adaptor_api::broker::{Name, Outcome, Principal, Publish, Request};
 use framegate_adaptor_api::bytes::BytesMut;
-use framegate_adaptor_api::{Credentials, Login, Outbound, WireRef};
+use framegate_adaptor_api::session::Login;
+use framegate_adaptor_api::{Credentials, Outbound, WireRef};
 
 use super::arguments::Declarations;
 use super::receipts::Status;

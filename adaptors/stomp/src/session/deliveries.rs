@@ -7,7 +7,8 @@ use framegate_adaptor_api::broker::{
     ConsumerId, Delivery, FeedEvent, Lease, Outcome, Position, Request, RequestId, Seq, Settle,
 };
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Outbound, SessionContext, Unacked};
+use framegate_adaptor_api::session::{SessionContext, Unacked};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Outbound};
 
 use super::streams::OFFSET;
 use super::subscriptions::{AckMode, Source, Subscription, Subscriptions};

@@ -20,9 +20,9 @@ use framegate_adaptor_api::broker::{
     RequestId,
 };
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
+use framegate_adaptor_api::session::{SessionContext, Subscribed};
 use framegate_adaptor_api::{
-    Credentials, FrameAdaptor, LoginError, Outbound, Progress, Session, SessionContext, SessionError,
-    Subscribed, Welcome, close_code,
+    Credentials, FrameAdaptor, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 
 use self::arguments::{Declarations, SendDeclaration};

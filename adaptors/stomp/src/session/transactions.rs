@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use framegate_adaptor_api::broker::{Outcome, Publish};
-use framegate_adaptor_api::{Held, Outbound};
+use framegate_adaptor_api::session::{Held, Outbound};
 
 const TRANSACTIONS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 255;

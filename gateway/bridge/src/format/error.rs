@@ -1,6 +1,6 @@
 //! Errors of the record format.
 
-use framegate_adaptor_api::RegistryError;
+use framegate_adaptor_api::adaptor::RegistryError;
 use framegate_frame::FrameError;
 
 /// An unknown codec, a message that cannot be stored as a record, or a record that cannot be read.

@@ -76,9 +76,10 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use error::FormatError;
+use framegate_adaptor_api::WireCodecPlugin;
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::codec::RAW;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Adaptors, WireCodecPlugin};
 use framegate_broker::{Broker, HeaderTable, Name};
 use framegate_engine::{Record, RecordPosition};
 use framegate_frame::Frame;

@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{Broker, Principal};
 
 use super::account::{CONFIGURED_TOKEN, CONFIGURED_USER};

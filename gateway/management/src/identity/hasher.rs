@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
-use framegate_adaptor_api::{LoginError, task};
+use framegate_adaptor_api::LoginError;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::BrokerError;
 use framegate_broker::lock::LockExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

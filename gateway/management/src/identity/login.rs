@@ -4,7 +4,8 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, now_ms};
+use framegate_adaptor_api::util::now_ms;
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use tokio::sync::watch;
 

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::{RevokeError, now_ms};
+use framegate_adaptor_api::session::RevokeError;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{Name, Principal};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
 //! The tags that the server understands.
 
-use framegate_adaptor_api::nearest_name;
+use framegate_adaptor_api::internal::nearest_name;
 
 /// The tags that grant access to the management APIs.
 pub const TAGS: [&str; 5] = ["administrator", "monitoring", "policymaker", "management", "revoker"];

@@ -2,8 +2,11 @@
 
 use std::sync::OnceLock;
 
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::internal::broker_hooks;
-use framegate_adaptor_api::{Adaptors, Client, HttpContext, ServerState, UnfinishedBudget, Views};
+use framegate_adaptor_api::session::UnfinishedBudget;
+use framegate_adaptor_api::state::Views;
+use framegate_adaptor_api::{Client, HttpContext, ServerState};
 use framegate_broker::feed::From;
 use framegate_broker::routes::{RouteHooks, RouteSpec};
 use framegate_broker::{

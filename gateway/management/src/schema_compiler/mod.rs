@@ -3,10 +3,10 @@
 pub(crate) mod keywords;
 mod unions;
 
-use framegate_adaptor_api::internal::strip_byte_order_mark;
-use framegate_adaptor_api::json_tree_bytes;
+use framegate_adaptor_api::internal::{is_structured, strip_byte_order_mark};
 use framegate_adaptor_api::msgpack::{self, Raw};
-use framegate_adaptor_api::payload::{MediaClass, is_structured};
+use framegate_adaptor_api::payload::MediaClass;
+use framegate_adaptor_api::util::json_tree_bytes;
 use framegate_broker::limits::{
     SCHEMA_BACKTRACKS_MAX, SCHEMA_DEPTH_MAX, SCHEMA_PAYLOAD_BYTES_MAX, SCHEMA_TREE_BYTES_MAX,
 };

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use framegate_adaptor_api::state::StatusLists;
+use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::WebhookStatus;
-use framegate_adaptor_api::{StatusLists, now_ms};
 use framegate_broker::internal::{Place, Reason};
 use framegate_broker::routes::{RouteState, Routes};
 use framegate_broker::{Alarms, BACKLOG_TOPIC_PREFIX, GroupStats, Principal, Publish};

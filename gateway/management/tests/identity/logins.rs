@@ -1,6 +1,6 @@
 //! Passwords, tokens and revocation.
 
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{Access, Kind, Revocation};
 use framegate_management::identity::{NewToken, TopicPermission};
 use futures_util::stream::FuturesUnordered;

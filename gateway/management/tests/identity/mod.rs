@@ -9,7 +9,7 @@ mod vhosts;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Authenticator as _, Credentials, LoginError, Secret};
+use framegate_adaptor_api::session::{Authenticator as _, Credentials, LoginError, Secret};
 use framegate_broker::{Broker, Config, Name, Principal};
 use framegate_management::identity::{
     Change, Configured, Identity, IdentityError, Outcome, Password, PasswordHash, Permission,

@@ -70,8 +70,8 @@ async fn shard_keeps_its_data_under_another_history_of_shard_0() {
     older.apply(vec![put_vhost("shop")]).await;
     older.apply(vec![Change::DeleteVhost { name: "shop".into() }]).await;
     let shard = Server::secured().await.broker;
-    let deleted_at_ms = framegate_adaptor_api::now_ms();
-    while framegate_adaptor_api::now_ms() <= deleted_at_ms + 1 {
+    let deleted_at_ms = framegate_adaptor_api::util::now_ms();
+    while framegate_adaptor_api::util::now_ms() <= deleted_at_ms + 1 {
         tokio::task::yield_now().await;
     }
     // The same revision creates the vhost in both histories.

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use framegate_adaptor_api::internal::LoginClient;
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError, now_ms};
+use framegate_adaptor_api::session::{Authenticator, Credentials, LoginError, RevokeError};
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::{BrokerError, Principal, Revocation};
 use framegate_management::identity::{GUEST, Identity, JWT_USER_PREFIX};
 use framegate_management::internal::JwtRevocation;

@@ -1,6 +1,6 @@
 //! Logins of the users and tokens of the configuration.
 
-use framegate_adaptor_api::Secret;
+use framegate_adaptor_api::session::Secret;
 use framegate_broker::{Access, Kind, Name};
 use futures_util::FutureExt as _;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_management::internal::RecentProblem;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_management::identity::{Identity, IdentityError};
 use framegate_management::{Error, Management, ShardCall, ShardService};
 use framegate_storage::ShardStore;

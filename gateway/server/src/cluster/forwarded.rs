@@ -16,8 +16,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
-use framegate_adaptor_api::http::LinkLeases;
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::{LinkLeases, task};
 use framegate_broker::ConnectionId;
 use framegate_broker::lock::LockExt as _;
 use futures_util::future::join3;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::Follower;
 use framegate_management::identity::Identity;
 use framegate_storage::{Owner, ShardId, ShardStore, StoreError};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::lock::LockExt as _;
 use framegate_management::UnreachableStandby;
 use futures_util::future::join_all;

@@ -90,7 +90,7 @@ fn the_example_shows_defaults_and_every_key() {
 
     // Each protocol validates its own section.
     if cfg!(feature = "bundle") {
-        let protocols = framegate_adaptor_api::protocols().expect("unique protocol names");
+        let protocols = framegate_adaptor_api::internal::protocols().expect("unique protocol names");
         let planned = crate::listeners::plan(&protocols, &config, &Origins::default());
         assert!(planned.is_ok(), "{}", planned.err().map(|e| e.to_string()).unwrap_or_default());
     }
@@ -203,7 +203,7 @@ fn dockerfile_environment_is_valid_configuration() {
     let env: Vec<(String, String)> = env.map(|(k, v)| (k.to_owned(), source(v))).collect();
     let (config, origins) = load(None, env, &Flags::default()).expect("a configuration");
     if cfg!(feature = "bundle") {
-        let protocols = framegate_adaptor_api::protocols().expect("unique protocol names");
+        let protocols = framegate_adaptor_api::internal::protocols().expect("unique protocol names");
         let planned = crate::listeners::plan(&protocols, &config, &origins);
         assert!(planned.is_ok(), "{}", planned.err().map(|e| e.to_string()).unwrap_or_default());
     }

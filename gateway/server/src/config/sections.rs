@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use data_encoding::HEXLOWER;
-use framegate_adaptor_api::UNFINISHED_BYTES_MAX;
+use framegate_adaptor_api::session::UNFINISHED_BYTES_MAX;
 use framegate_broker::routes::RouteSpec;
 use framegate_broker::{Limits, Name};
 use serde::{Deserialize, Serialize};

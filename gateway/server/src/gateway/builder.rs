@@ -4,7 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Authenticator, task};
+use framegate_adaptor_api::Authenticator;
+use framegate_adaptor_api::internal::task;
 use framegate_storage::ShardStore;
 use tokio::sync::watch;
 

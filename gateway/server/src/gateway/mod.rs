@@ -7,7 +7,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
-use framegate_adaptor_api::{Client, task};
+use framegate_adaptor_api::Client;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::{Name, Principal};
 use tokio::sync::{mpsc, watch};
 

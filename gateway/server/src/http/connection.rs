@@ -16,7 +16,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
-use framegate_adaptor_api::http::sse::AcksOnWrite;
+use framegate_adaptor_api::internal::AcksOnWrite;
 use framegate_broker::feed::batch;
 use framegate_broker::lock::LockExt as _;
 use futures_util::TryFutureExt as _;

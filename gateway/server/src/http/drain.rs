@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::Error;
 use axum::body::{Body, Bytes, HttpBody};
-use framegate_adaptor_api::sharding;
+use framegate_adaptor_api::internal;
 use hyper::body::{Frame, SizeHint};
 use tokio::io::split;
 use tokio::time::sleep;
@@ -35,7 +35,7 @@ pub(super) async fn peer_stalled(output: &Output, is_waiting_for_peer: impl Fn()
 /// window update with a reset, and discard that output.
 pub(super) async fn linger(socket: AcceptedStream) {
     let (mut input, mut output) = split(socket);
-    sharding::linger(&mut input, &mut output).await;
+    internal::linger(&mut input, &mut output).await;
 }
 
 /// Counts the responses and body frames that the server is still producing. HTTP/2 flow control can hold

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
-use framegate_adaptor_api::http::sse::{AcksOnWrite, is_event_stream};
+use framegate_adaptor_api::http::sse::is_event_stream;
+use framegate_adaptor_api::internal::AcksOnWrite;
 use framegate_broker::Fence;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use axum::body::{Bytes, HttpBody};
-use framegate_adaptor_api::http::EndOfInput;
+use framegate_adaptor_api::internal::EndOfInput;
 use framegate_broker::lock::LockExt as _;
 use hyper::body::{Frame, Incoming, SizeHint};
 

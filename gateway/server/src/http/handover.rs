@@ -8,8 +8,8 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use framegate_adaptor_api::http::{Query, login_problem};
-use framegate_adaptor_api::{Authenticator, credentials_of, problem};
+use framegate_adaptor_api::Authenticator;
+use framegate_adaptor_api::http::{Query, credentials_of, login_problem, problem};
 use serde_json::json;
 
 use super::health::json_response;

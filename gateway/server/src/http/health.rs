@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use framegate_adaptor_api::problem;
+use framegate_adaptor_api::http::problem;
 use serde_json::{Value, json};
 
 use crate::node::{Node, Outage, Readiness};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::sharding::LAST_OUTPUT_TIMEOUT;
+use framegate_adaptor_api::internal::LAST_OUTPUT_TIMEOUT;
 use tokio::time::{Instant, sleep};
 
 use super::detect::Output;

@@ -25,7 +25,7 @@ mod subscribers;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use framegate_adaptor_api::problem;
+use framegate_adaptor_api::http::problem;
 
 pub(crate) use connection::{Role, Server};
 pub(crate) use dispatch::dispatching_routes;

@@ -11,8 +11,10 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use framegate_adaptor_api::http::problem;
+use framegate_adaptor_api::internal::websocket_router;
 use framegate_adaptor_api::sharding::VhostRoutes;
-use framegate_adaptor_api::{Authenticator, DefaultListener, HttpContext, Serve, problem, websocket_router};
+use framegate_adaptor_api::{Authenticator, DefaultListener, HttpContext, Serve};
 use framegate_broker::Name;
 use tower::ServiceExt as _;
 

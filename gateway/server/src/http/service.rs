@@ -11,8 +11,8 @@ use axum::extract::{ConnectInfo, Request};
 use axum::http::header::UPGRADE;
 use axum::response::Response;
 use framegate_adaptor_api::connections::Endpoint;
-use framegate_adaptor_api::http::sse::EventSourceRequest;
 use framegate_adaptor_api::http::{DirectRoute, LongPoll};
+use framegate_adaptor_api::internal::EventSourceRequest;
 use tower::ServiceExt as _;
 
 use super::dispatch::{Dispatcher, shard_moved};

@@ -6,8 +6,8 @@
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
-use framegate_adaptor_api::http::sse::asks_for_event_stream;
-use framegate_adaptor_api::problem;
+use framegate_adaptor_api::http::problem;
+use framegate_adaptor_api::internal::asks_for_event_stream;
 
 use super::event_stream::is_event_stream;
 use crate::listeners::{ConnectionSlot, ListenerStats};

@@ -14,7 +14,7 @@
 use std::io;
 
 use aws_lc_rs::{constant_time, hmac, rand};
-use framegate_adaptor_api::sharding::Handshake;
+use framegate_adaptor_api::internal::Handshake;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
-use framegate_adaptor_api::sharding::FailedLogin;
+use framegate_adaptor_api::internal::FailedLogin;
 use framegate_broker::Arrival;
 use framegate_broker::rate_limit::LogLimit;
 use framegate_storage::Owner;

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use framegate_adaptor_api::sharding::{detect_peer_close, linger};
+use framegate_adaptor_api::internal::{detect_peer_close, linger};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::sync::watch;
 use tokio::time::timeout;

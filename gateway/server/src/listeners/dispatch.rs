@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Endpoint;
-use framegate_adaptor_api::sharding::{Handshake, select_vhost_at};
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, SessionContext};
+use framegate_adaptor_api::internal::{Handshake, select_vhost};
+use framegate_adaptor_api::session::{Authenticator, Credentials, LoginError, SessionContext};
 use framegate_broker::{BrokerError, Name, Principal};
 use futures_util::future::BoxFuture;
 
@@ -132,8 +132,7 @@ impl StreamDispatcher {
         let metrics = self.listener.stats.driver();
         let endpoint = Endpoint::new(self.protocol, context.listener, peer);
         let selected =
-            select_vhost_at(endpoint, stream, session, &context, users, Arc::new([]), stopping, metrics)
-                .await;
+            select_vhost(endpoint, stream, session, &context, users, Arc::new([]), stopping, metrics).await;
         if let Err(Some(login)) = &selected {
             let index = self.node.config.shard_of(&login.vhost);
             let purpose = Purpose::FailedLogin(login.clone());

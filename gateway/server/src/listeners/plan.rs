@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use framegate_adaptor_api::http::origin::BrowserApi;
-use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Serve, Session, SessionContext};
+use framegate_adaptor_api::session::SessionContext;
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Serve, Session};
 use framegate_broker::Name;
 
 use super::anonymous_user;

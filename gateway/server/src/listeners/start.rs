@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use framegate_adaptor_api::sharding::Handshake;
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::{Handshake, task};
 use tokio::net::TcpListener;
 
 use super::accept::{Acceptor, accept};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use framegate_adaptor_api::DriverMetrics;
+use framegate_adaptor_api::internal::DriverMetrics;
 use framegate_broker::LimitRefusals;
 
 #[derive(Debug)]

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::connections::Endpoint;
-use framegate_adaptor_api::sharding::{Handshake, resume_stream};
-use framegate_adaptor_api::{DriverDeps, HttpContext, SessionContext};
+use framegate_adaptor_api::internal::{DriverDeps, Handshake, resume_stream};
+use framegate_adaptor_api::session::SessionContext;
 use tokio::sync::watch;
 
 use super::anonymous_user;

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use framegate_adaptor_api::sharding::{is_last_flush, report_peer_close};
+use framegate_adaptor_api::internal::{is_last_flush, report_peer_close};
 use futures_util::FutureExt as _;
 use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -300,7 +300,7 @@ impl AsyncWrite for Tcp {
 
 #[cfg(test)]
 mod tests {
-    use framegate_adaptor_api::sharding::detect_peer_close;
+    use framegate_adaptor_api::internal::detect_peer_close;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;

@@ -6,7 +6,8 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use framegate_adaptor_api::{HttpContext, task};
+use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::internal::task;
 use framegate_management::{Error, Management, Shards, Transport, UnreachableStandby};
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};

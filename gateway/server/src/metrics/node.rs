@@ -4,8 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use framegate_adaptor_api::connections::Connections;
-use framegate_adaptor_api::internal::counter_help;
-use framegate_adaptor_api::server_counters;
+use framegate_adaptor_api::internal::{counter_help, server_counters};
 use framegate_broker::{Broker, LimitRefusals, Metrics};
 use framegate_storage::ShardId;
 use prometheus_client::metrics::counter::ConstCounter;

@@ -1,6 +1,7 @@
 //! The channel over which a shard's owner lists, limits and closes the clients of a mirror.
 
-use framegate_adaptor_api::connections::{Connections, MirrorHost};
+use framegate_adaptor_api::connections::Connections;
+use framegate_adaptor_api::internal::MirrorHost;
 use framegate_adaptor_api::{Authenticator as _, Credentials, LoginError};
 use framegate_broker::mirror::Channel;
 use framegate_broker::{Broker, Principal};

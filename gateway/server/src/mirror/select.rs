@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::http::{Method, Uri};
+use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::sharding::VhostRoutes;
-use framegate_adaptor_api::task;
 
 use super::{MirrorShard, State, supervisor};
 use crate::node::{LinkStatus, Listener, Location, Node};

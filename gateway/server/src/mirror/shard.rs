@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::connections::{Connections, Disconnect, DisconnectCause};
 use framegate_adaptor_api::http::EngineTopics;
-use framegate_adaptor_api::{HttpContext, ServerState, task};
+use framegate_adaptor_api::internal::task;
+use framegate_adaptor_api::{HttpContext, ServerState};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::mirror::Mirror;
 use framegate_broker::{Broker, Name, Revocation};

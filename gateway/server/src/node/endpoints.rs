@@ -1,7 +1,7 @@
 //! Describes the listeners that serve clients, which excludes the cluster's links and the health probes.
 
 use framegate_adaptor_api::Serve;
-use framegate_adaptor_api::http::{Endpoint, Endpoints};
+use framegate_adaptor_api::internal::{Endpoint, Endpoints};
 
 use super::Node;
 use crate::listeners::{ListenerKind, ListenerPlan};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::Adaptors;
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::internal::broker_hooks;
 use framegate_broker::{Hooks, QueueType};
 use framegate_management::identity::Identity;

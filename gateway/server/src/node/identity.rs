@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use framegate_adaptor_api::ServerState;
 use framegate_adaptor_api::connections::Connections;
-use framegate_adaptor_api::{ServerState, task};
+use framegate_adaptor_api::internal::task;
 use framegate_broker::routes::Routes;
 use framegate_broker::{Broker, Follower, KvReplica, StartError};
 use framegate_management::identity::{Batch, Cluster, Committed, Identity, IdentityError, ServedVhosts};

@@ -18,9 +18,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::internal::{LastEventsDeadline, Reloads};
-use framegate_adaptor_api::{Adaptors, HttpContext, ServerState, UnfinishedBudget, Views};
+use framegate_adaptor_api::session::UnfinishedBudget;
+use framegate_adaptor_api::state::Views;
+use framegate_adaptor_api::{HttpContext, ServerState};
 use framegate_broker::{Broker, Hooks, Name};
 use tokio::sync::watch;
 use tokio::time::timeout;

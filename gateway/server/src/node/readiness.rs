@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::lock::LockExt as _;
 use tokio::time::{Instant, sleep};
 

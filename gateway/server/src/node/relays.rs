@@ -8,11 +8,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Endpoint;
-use framegate_adaptor_api::internal::BrokerHooks;
-use framegate_adaptor_api::sharding::{Handshake, resume_stream};
-use framegate_adaptor_api::{
-    Authenticator, Credentials, DriverDeps, HttpContext, LoginError, Protocol, Serve, SessionContext, task,
-};
+use framegate_adaptor_api::internal::{BrokerHooks, DriverDeps, Handshake, resume_stream, task};
+use framegate_adaptor_api::session::SessionContext;
+use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, Protocol, Serve};
 use framegate_broker::routes::Routes;
 use framegate_broker::routes::relay::{ConnectHolds, Dialer, LISTENER, Stream, USER};
 use framegate_broker::{Name, Principal};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::http::EngineTopics;
-use framegate_adaptor_api::internal::{route_hooks, start_task};
-use framegate_adaptor_api::sharding::FailedLogin;
-use framegate_adaptor_api::{HttpContext, ServerState, Views, task, webhook};
+use framegate_adaptor_api::internal::{FailedLogin, route_hooks, start_task, task};
+use framegate_adaptor_api::state::Views;
+use framegate_adaptor_api::{HttpContext, ServerState, webhook};
 use framegate_bridge::Bridges;
 use framegate_broker::{Broker, Name};
 use framegate_management::Management;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::connections::LogLimit;
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::trace::{DroppedSpans, Span, Tracer};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

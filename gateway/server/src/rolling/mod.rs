@@ -9,7 +9,7 @@ mod succession;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_management::{Error, Management, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 

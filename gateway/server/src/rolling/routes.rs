@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::{ServerState, task};
+use framegate_adaptor_api::ServerState;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::Broker;
 use framegate_broker::routes::{RouteError, RouteHooks, Routes};
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ mod signing;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::http::Response;
 use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options};

@@ -36,7 +36,7 @@ fn preview_matches_what_a_subscriber_receives() {
 
     let inspection = inspect(&admin, "/topics/t");
     assert_eq!(inspection["frame"]["data"]["base64"], "gaFhAQ==");
-    let adaptors = framegate_adaptor_api::Adaptors::collect().expect("the registry");
+    let adaptors = framegate_adaptor_api::adaptor::Adaptors::collect().expect("the registry");
     for adaptor in adaptors.iter() {
         assert_eq!(delivery(&inspection, adaptor.name())["error"], Value::Null, "{}", adaptor.name());
     }

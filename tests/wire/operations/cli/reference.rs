@@ -97,7 +97,7 @@ fn the_configuration_reference_matches_the_accepted_keys() {
     let error = check("zzz = 1", &[], &[]).expect_err("an unknown key");
     let mut sections = captures(r"`(\w+)`", &error);
     sections.retain(|key| key != "zzz" && key != "protocols");
-    let protocols = framegate_adaptor_api::protocols().expect("the registry");
+    let protocols = framegate_adaptor_api::internal::protocols().expect("the registry");
     let names = protocols.iter().map(|plugin| plugin.name);
     let names = names.filter(|name| !harness::lines::EXAMPLES.contains(name));
     sections.extend(names.map(|name| format!("protocols.{name}")));

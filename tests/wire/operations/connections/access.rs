@@ -1,7 +1,8 @@
 //! Revocation, connection limits and large tokens on every protocol.
 
 use framegate_adaptor_api::broker::Revocation;
-use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, now_ms};
+use framegate_adaptor_api::session::CREDENTIAL_BYTES_MAX;
+use framegate_adaptor_api::util::now_ms;
 use harness::http;
 use harness::messagex::MessageX;
 use harness::websocket::Ws;

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use framegate_adaptor_api::broker::{LoginValidator, Name, Principal, Revocation};
 use framegate_adaptor_api::connections::{Connections, Disconnect, DisconnectCause, Transport};
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 
 use super::lines::{Server, administrator};
 

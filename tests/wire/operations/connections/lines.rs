@@ -14,10 +14,12 @@ use framegate_adaptor_api::connections::{
     ConnectionDetails, ConnectionEnd, ConnectionHandle, Connections, Disconnect,
 };
 use framegate_adaptor_api::frame::{Frame, FrameKind, Limits};
+use framegate_adaptor_api::internal::{DriverDeps, drive_stream};
+use framegate_adaptor_api::session::{Login, MessageFormat, SessionContext, Subscribed, Unacked};
 use framegate_adaptor_api::testing::session_context;
 use framegate_adaptor_api::{
-    Authenticator, ConsumeOrDeclare, Credentials, DriverDeps, Inbound, Login, LoginError, MessageFormat,
-    Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome, drive_stream,
+    Authenticator, ConsumeOrDeclare, Credentials, Inbound, LoginError, Outbound, Progress, Session,
+    SessionError, Welcome,
 };
 use framegate_storage_memory::MemoryStore;
 use serde_json::Value;

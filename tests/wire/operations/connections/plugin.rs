@@ -3,9 +3,9 @@
 use framegate_adaptor_api::broker::{Define, Limits, Name, Principal, QueueProperties, QueueSpec, Request};
 use framegate_adaptor_api::compliance::{Report, Scenario, check_scenarios};
 use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
-use framegate_adaptor_api::{
-    DefaultListener, Mount, Protocol, SUBSCRIPTIONS_MAX, Session, SessionContext, server_counters,
-};
+use framegate_adaptor_api::internal::server_counters;
+use framegate_adaptor_api::session::{SUBSCRIPTIONS_MAX, SessionContext};
+use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Session};
 
 use super::lines::{self, Bug, Client, Server, administrator, message};
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::broker::feed::From as Start;
 use framegate_adaptor_api::broker::{ConsumerId, Effect, Name, Principal, Request, Subscribe};
-use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Progress, Session, SessionError, Welcome, drive_stream,
+use framegate_adaptor_api::internal::drive_stream;
+use framegate_adaptor_api::session::{
+    Credentials, Login, LoginError, Outbound, Progress, Session, SessionError, Welcome,
 };
 
 use super::lines::{Client, Server, administrator, message};

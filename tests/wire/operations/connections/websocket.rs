@@ -3,10 +3,15 @@
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
+use framegate_adaptor_api::broker::Effect;
 use framegate_adaptor_api::compliance::{Transcripts, check_scenarios, check_sessions};
+use framegate_adaptor_api::internal::websocket_router;
+use framegate_adaptor_api::session::MessageFormat;
+use framegate_adaptor_api::state::Views;
+use framegate_adaptor_api::util::read_section;
 use framegate_adaptor_api::{
-    DefaultListener, HttpContext, LoginError, MessageFormat, Mount, Outbound, Progress, Protocol, Session,
-    SessionError, Views, Welcome, broker::Effect, read_section, websocket_router,
+    DefaultListener, HttpContext, LoginError, Mount, Outbound, Progress, Protocol, Session, SessionError,
+    Welcome,
 };
 use serde_json::json;
 use tungstenite::{Message, WebSocket};

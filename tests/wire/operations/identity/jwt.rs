@@ -5,7 +5,7 @@ use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _,
 };
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
 use harness::websocket::Ws;

@@ -6,7 +6,7 @@
 use std::future::ready;
 use std::hash::{BuildHasher as _, RandomState};
 
-use framegate_adaptor_api::task;
+use framegate_adaptor_api::internal::task;
 use framegate_broker::routes::relay::ConnectHolds;
 use framegate_management::{Error, Management, ShardCall, ShardService, Shards};
 use serde::{Deserialize, Serialize};

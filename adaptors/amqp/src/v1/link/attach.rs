@@ -2,7 +2,7 @@
 //!
 //! A name may be that of a queue or of a stream, so the link looks for one and then for the other.
 
-use framegate_adaptor_api::{Held, Outbound};
+use framegate_adaptor_api::session::{Held, Outbound};
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Define, Kind, Name, Publish, Query, QueueInfo, QueueSpec, Reply,
     Request, Subscribe, feed,

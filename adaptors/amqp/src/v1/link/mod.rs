@@ -7,7 +7,7 @@ mod publisher;
 
 use std::time::Duration;
 
-use framegate_adaptor_api::{Held, Outbound};
+use framegate_adaptor_api::session::{Held, Outbound};
 use framegate_broker::{Define, Name, Request, RequestId};
 
 pub(super) use self::attach::{Attaching, Step};

@@ -20,9 +20,8 @@ mod values;
 use std::any::Any;
 
 use bytes::{Bytes, BytesMut};
-use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire,
-};
+use framegate_adaptor_api::adaptor::encode_with_to_wire;
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef};
 use framegate_frame::{Limits, Private};
 
 pub(super) use self::delivery::DeliveryFormat;

@@ -20,7 +20,7 @@ use crate::driver::connection::Connection;
 use crate::driver::drive;
 use crate::driver::outgoing::DirectWrite;
 use crate::driver::websocket::WebSocketTransport;
-use crate::{MessageFormat, UnfinishedBudget};
+use crate::session::{MessageFormat, UnfinishedBudget};
 
 /// The server's end of a pair of channels.
 struct FakeSocket {

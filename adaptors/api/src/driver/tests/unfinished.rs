@@ -10,7 +10,7 @@ use super::{FakeSession, Fixture, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
 use crate::driver::stream::StreamTransport;
-use crate::{Outbound, Progress, Session, SessionError, UnfinishedBudget, Welcome};
+use crate::session::{Outbound, Progress, Session, SessionError, UnfinishedBudget, Welcome};
 
 #[tokio::test(start_paused = true)]
 async fn unfinished_message_is_charged_beyond_4_kib() {

@@ -35,7 +35,7 @@ async fn connect(pipe_bytes: usize, held_bytes: usize, is_trusted: bool) -> (Ser
         server,
         1 << 20,
         Arc::new(AtomicBool::new(is_trusted)),
-        &crate::UnfinishedBudget::default(),
+        &crate::session::UnfinishedBudget::default(),
     )
     .await;
     (server, WebSocketStream::from_raw_socket(client, Role::Client, None).await)
@@ -180,7 +180,7 @@ async fn messages_after_a_ping_are_read_although_the_pong_cannot_be_written() {
 async fn reader_of_one_large_message_is_closed_only_when_it_stops() {
     let (server, mut client) = connect(64, 0, true).await;
     let broker = FakeBroker::default();
-    let context = context(&crate::UnfinishedBudget::default());
+    let context = context(&crate::session::UnfinishedBudget::default());
     let (_stop, stopped) = watch::channel(false);
     let connection = Connection::new(
         Box::<FakeSession>::default(),

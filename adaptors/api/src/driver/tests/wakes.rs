@@ -17,7 +17,7 @@ use crate::driver::connection::Connection;
 use crate::driver::drive;
 use crate::driver::outgoing::DirectWrite;
 use crate::driver::websocket::WebSocketTransport;
-use crate::{MessageFormat, UnfinishedBudget};
+use crate::session::{MessageFormat, UnfinishedBudget};
 
 #[derive(Default)]
 struct State {

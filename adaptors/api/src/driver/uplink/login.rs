@@ -45,7 +45,7 @@ pub(super) struct Verified {
 impl Verified {
     fn is_valid_for(&self, credentials: &Credentials, vhost: &Name) -> bool {
         self.credentials == *credentials
-            && self.principal.expires_at_ms().is_none_or(|at_ms| crate::now_ms() < at_ms)
+            && self.principal.expires_at_ms().is_none_or(|at_ms| crate::time::now_ms() < at_ms)
             && self.principal.revocation(vhost).is_none()
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::Document;
 use super::shape::{Fault, Shape};
-use crate::nearest_name;
+use crate::nearest::nearest_name;
 use crate::text::strip_byte_order_mark;
 
 /// Every route takes these. Clients add them to each request, also where the vhost only selects the shard.
@@ -48,7 +48,6 @@ struct Parameter {
 
 impl Document {
     /// Returns what the operation for a method and a path takes. One that is not documented takes nothing.
-    #[doc(hidden)]
     #[must_use]
     pub fn inputs(&self, method: &str, path: &str) -> Inputs {
         let document = self.json();

@@ -12,13 +12,11 @@
 //! ```
 
 mod document;
-mod inputs;
+pub(crate) mod inputs;
 mod operation;
 mod schemas;
 mod shape;
 
 pub use document::{Document, schema};
-#[doc(hidden)]
-pub use inputs::{Inputs, unknown_member};
 pub use operation::Operation;
 pub use schemas::{closed, list, nullable, number, one_of, or_null, text, time};

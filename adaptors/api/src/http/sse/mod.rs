@@ -11,14 +11,10 @@
 //! ```
 
 mod encode;
-mod event_source;
+pub(crate) mod event_source;
 mod parse;
-mod response;
+pub(crate) mod response;
 
 pub use encode::{Event, put_retry};
-#[doc(hidden)]
-pub use event_source::{EventSourceRequest, StreamRoute, asks_for_event_stream, is_event_source};
 pub use parse::{EventTooLarge, ParsedEvent, Parser};
-#[doc(hidden)]
-pub use response::AcksOnWrite;
 pub use response::{is_event_stream, keep_alive, response, unbuffered_response};

@@ -7,10 +7,11 @@ use framegate_broker::{
 };
 
 use super::{Answer, NO_COMMAND, SUBSCRIPTIONS_UNCHARGED, SimpleSession, Step, find};
+use crate::session::Held;
 use crate::simple::command::Source;
 use crate::simple::event::{Event, Failure};
 use crate::simple::group::Join;
-use crate::{Egress, Held, Outbound};
+use crate::{Egress, Outbound};
 
 /// The memory of a subscription, including the broker's share.
 const SUBSCRIPTION_BYTES: usize = 2048;

@@ -3,9 +3,9 @@
 use framegate_broker::{BrokerError, Kind};
 
 use super::{SimpleSession, Step};
+use crate::session::{Credentials, Login, LoginError, Outbound, SessionError};
 use crate::simple::command::Action;
 use crate::simple::event::Failure;
-use crate::{Credentials, Login, LoginError, Outbound, SessionError};
 
 impl SimpleSession {
     /// Returns whether a login has started.

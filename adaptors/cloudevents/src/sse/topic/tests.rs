@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::ready;
 use std::time::Duration;
 
-use framegate_adaptor_api::Clocks;
+use framegate_adaptor_api::http::Clocks;
 use framegate_adaptor_api::internal::LastEventsDeadline;
 use framegate_broker::{Envelope, Name, Offset, Origin, TopicId};
 use framegate_frame::{Frame as Message, FrameKind, Limits};

@@ -9,7 +9,8 @@
 
 use std::mem;
 
-use framegate_adaptor_api::{Credentials, Login, LoginError, Outbound, Secret, close_code};
+use framegate_adaptor_api::session::{Login, Secret};
+use framegate_adaptor_api::{Credentials, LoginError, Outbound, close_code};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::value::RawValue;
 

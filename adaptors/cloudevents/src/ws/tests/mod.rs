@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use framegate_adaptor_api::{
-    Adaptors, Chunk, Credentials, LoginError, Outbound, Secret, ServerState, Session, SessionContext,
-    Subscribed, UnfinishedBudget, WebSocketRequest, Welcome,
+use framegate_adaptor_api::adaptor::Adaptors;
+use framegate_adaptor_api::session::{
+    Chunk, Secret, SessionContext, Subscribed, UnfinishedBudget, WebSocketRequest,
 };
+use framegate_adaptor_api::{Credentials, LoginError, Outbound, ServerState, Session, Welcome};
 use framegate_broker::feed::From as Start;
 use framegate_broker::{
     BrokerError, CancelReason, ConnectionId, ConsumerId, Credit, Cursor, Delivery, Effect, Envelope,

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, header};
-use framegate_adaptor_api::ServerSocket;
 use framegate_adaptor_api::connections::Transport;
 use framegate_adaptor_api::http::{LongPoll, hold_for_response};
+use framegate_adaptor_api::internal::ServerSocket;
 use framegate_broker::Outcome;
 use serde::Deserialize;
 use serde_json::json;

@@ -10,7 +10,9 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Response};
 use framegate_adaptor_api::http::{Query, extend_timeout};
 use framegate_adaptor_api::metadata::job_failure;
-use framegate_adaptor_api::{Client, Credentials, Inbound, LoginError, Secret, now_ms, read_body};
+use framegate_adaptor_api::session::Secret;
+use framegate_adaptor_api::util::now_ms;
+use framegate_adaptor_api::{Client, Credentials, Inbound, LoginError, read_body};
 use framegate_broker::Name;
 use framegate_frame::names;
 use serde_json::value::RawValue;
@@ -87,7 +89,7 @@ pub(crate) async fn login(state: &HttpState, headers: &HeaderMap) -> Result<Clie
     let user = text(headers, "username").to_owned();
     let password = text(headers, "passwd").to_owned();
     let credentials = match user.is_empty() {
-        true => framegate_adaptor_api::credentials_of(headers, None),
+        true => framegate_adaptor_api::http::credentials_of(headers, None),
         false => Credentials::Password { user, password: Secret(password) },
     };
     let context = &state.context;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::Method;
-use framegate_adaptor_api::CompactJson;
+use framegate_adaptor_api::util::CompactJson;
 use framegate_broker::{Define, Name, Request as BrokerRequest, TopicSpec};
 use serde::Deserialize;
 use serde::de::IgnoredAny;

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use bytes::Bytes;
 use framegate_adaptor_api::http::SegmentedBody;
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::util::now_ms;
 use framegate_broker::Delivery;
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -10,9 +10,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use framegate_adaptor_api::{
-    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, Protocol, WireMessage, inventory,
-};
+use framegate_adaptor_api::adaptor::Adaptors;
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, Protocol, WireMessage, inventory};
 use framegate_broker::external::ExternalMessage;
 use framegate_broker::{HeaderValue, Name};
 use framegate_cloudevents as _;

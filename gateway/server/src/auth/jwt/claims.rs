@@ -1,6 +1,6 @@
 //! Finds and checks the claims of a token whose signature is valid.
 
-use framegate_adaptor_api::{LoginError, TokenFault};
+use framegate_adaptor_api::session::{LoginError, TokenFault};
 use framegate_broker::Name;
 use framegate_management::identity::JWT_USER_PREFIX;
 use serde_json::{Map, Value};

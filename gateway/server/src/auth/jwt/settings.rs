@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{LoginError, TokenFault};
+use framegate_adaptor_api::session::{LoginError, TokenFault};
 use framegate_management::identity::Identity;
 use framegate_management::internal::Scopes;
 use jsonwebtoken::AlgorithmFamily;

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use framegate_adaptor_api::internal::read_text;
-use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, now_ms};
+use framegate_adaptor_api::session::CREDENTIAL_BYTES_MAX;
+use framegate_adaptor_api::util::now_ms;
 use framegate_management::internal::{LoginSize, Scopes};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, EncodingKey, Header};
 use serde_json::{Map, Value};

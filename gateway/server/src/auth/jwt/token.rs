@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, LoginError, TokenFault};
+use framegate_adaptor_api::session::{CREDENTIAL_BYTES_MAX, LoginError, TokenFault};
 use jsonwebtoken::Algorithm;
 use serde_json::{Map, Value};
 

@@ -8,9 +8,9 @@
 //! prevents that. Over plain HTTP, a same-origin `GET` with `fetch` needs `X-Requested-With`.
 
 use axum::http::{HeaderMap, header};
-use framegate_adaptor_api::Secret;
 use framegate_adaptor_api::http::FORWARDED_PROTO;
 use framegate_adaptor_api::http::origin::OriginAccess;
+use framegate_adaptor_api::session::Secret;
 
 use super::browser::origin_of;
 use crate::config::{ConfigError, HttpSection, Origins};

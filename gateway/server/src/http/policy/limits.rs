@@ -11,8 +11,9 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use framegate_adaptor_api::http::{LongPollLimit, with_decompression, with_long_poll_limit, with_timer};
-use framegate_adaptor_api::problem;
+use framegate_adaptor_api::http::{
+    LongPollLimit, problem, with_decompression, with_long_poll_limit, with_timer,
+};
 use framegate_broker::BrokerError;
 use framegate_broker::lock::LockExt as _;
 use futures_util::FutureExt as _;

@@ -15,7 +15,7 @@ use axum::response::Response;
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::http::{until_revoked, watch_login};
 use framegate_adaptor_api::internal::LoginClient;
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError, RevokeError};
+use framegate_adaptor_api::session::{Authenticator, Credentials, LoginError, RevokeError};
 use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;

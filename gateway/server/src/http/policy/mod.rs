@@ -16,7 +16,7 @@ use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::http::origin::{FORGERY_DETAIL, UnknownPage, may_be_remembered};
-use framegate_adaptor_api::problem;
+use framegate_adaptor_api::http::problem;
 use framegate_management::identity::{GUEST, Identity, Source};
 use serde_json::Value;
 

@@ -9,8 +9,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
-use framegate_adaptor_api::http::extend_timeout;
-use framegate_adaptor_api::problem;
+use framegate_adaptor_api::http::{extend_timeout, problem};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 

@@ -9,10 +9,11 @@ use framegate_broker::Effect;
 use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private, is_reserved_from_clients};
 
 use super::{Samples, Transcripts, check_adaptors, check_sessions};
+use crate::plugin::registry::Adaptors;
+use crate::session::{Packet, SessionContext, next_packet};
 use crate::{
-    AdaptError, Adaptors, DefaultListener, Egress, FrameAdaptor, Inbound, LoginError, Mount, Outbound,
-    Packet, Progress, Protocol, Serve, Session, SessionContext, SessionError, Welcome, WireMessage,
-    next_packet,
+    AdaptError, DefaultListener, Egress, FrameAdaptor, Inbound, LoginError, Mount, Outbound, Progress,
+    Protocol, Serve, Session, SessionError, Welcome, WireMessage,
 };
 
 /// An adaptor whose heads are `name=value` pairs separated by `;`.

@@ -1,7 +1,5 @@
 //! Runs a session against a scripted broker, without sockets (feature `compliance`).
 
-pub mod compliance;
-
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

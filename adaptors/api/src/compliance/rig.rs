@@ -23,13 +23,12 @@ use tungstenite::protocol::Role;
 use super::report::preview;
 use super::scenario::{Exchange, Scenario};
 use crate::connections::Transport;
-use crate::driver::loopback;
+use crate::driver::{DriverDeps, DriverMetrics, loopback};
 use crate::plugin::broker_hooks::broker_hooks;
-use crate::testing::session_context;
-use crate::{
-    Authenticator, Credentials, DriverDeps, DriverMetrics, LoginError, MessageFormat, Serve, SessionContext,
-    WebSocketRequest,
+use crate::session::{
+    Authenticator, Credentials, LoginError, MessageFormat, Serve, SessionContext, WebSocketRequest,
 };
+use crate::testing::session_context;
 
 /// How long to wait for output. Only a failing check waits this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
