@@ -1,4 +1,4 @@
-//! Connects topics of the broker to a topic engine, such as Kafka.
+//! Connects topics of the broker to a topic engine, such as Kafka. This crate is internal to framegate.
 //!
 //! ```text
 //! publisher ───────────────────► sender ─► engine ─► reader ─► copier ─► local topic and bound queues

@@ -1,4 +1,6 @@
-//! The message broker: exchanges, queues, topics and jobs, as one state machine over one log.
+//! The message broker, which is internal to framegate, apart from the types that the plugin API uses.
+//!
+//! It runs exchanges, queues, topics and jobs as one state machine over one log.
 //!
 //! The broker is independent of protocols and does no network I/O. A protocol session submits [`Request`]s
 //! through a [`Connection`] and receives [`Effect`]s from its [`Outbox`]. See [`Broker`] for an example.

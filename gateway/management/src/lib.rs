@@ -1,4 +1,4 @@
-//! The management service, on which the admin API and the management APIs of protocols are built.
+//! The management service, which is internal to framegate. The admin API and the management APIs of protocols are built on it.
 //!
 //! [`Management`] is the service on one shard. [`Management::caller`] binds it to a user: the resulting
 //! [`Caller`] checks that user's tags and permissions, and logs each change. Its lists gather all shards,
