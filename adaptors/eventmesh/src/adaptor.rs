@@ -203,8 +203,7 @@ fn put_message(buffer: &mut BytesMut, message: Egress<'_>) {
         }
     });
     if frame.private().is_some() {
-        // For compatibility with existing subscribers, also deliver the extensions of an AMQP event under
-        // their prefixed names.
+        // Subscribers may also read the extensions of an AMQP event under their prefixed names.
         message.headers.read(frame, &mut |name, value| {
             if strip_event_prefix(name).is_some_and(|name| !is_excluded_from_properties(name))
                 && frame.attr(name).is_none()

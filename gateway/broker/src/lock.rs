@@ -1,6 +1,4 @@
 //! Locking without regard to poisoning.
-//!
-//! A `parking_lot` mutex would do the same, but a public type that holds one is not `UnwindSafe`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -92,11 +92,7 @@ impl Caller {
     ///
     /// # Errors
     /// 403 without [`Role::Viewer`]. Without [`Role::Monitor`], only the user's own connections are listed.
-    pub async fn connections(&self, vhost: Option<&Name>) -> Result<Vec<Connection>, Error> {
-        self.connections_boxed(vhost).await
-    }
-
-    fn connections_boxed<'a>(
+    pub fn connections<'a>(
         &'a self,
         vhost: Option<&'a Name>,
     ) -> BoxFuture<'a, Result<Vec<Connection>, Error>> {

@@ -8,7 +8,7 @@
 //! [`AdminPlugin`].
 
 // The body of an `async fn` is compiled into every crate that awaits it. Large ones that several crates use
-// therefore return a `BoxFuture`, or call a `_boxed` twin if their signature is public.
+// therefore return a `BoxFuture`.
 
 mod access;
 mod caller;

@@ -173,11 +173,7 @@ inventory::submit! { ShardService::of::<Summarize>() }
 /// unavailable. Rows are sorted by vhost and then by name.
 impl Caller {
     /// Returns the totals, counts and rates.
-    pub async fn overview(&self, vhost: Option<&Name>) -> Result<Overview, Error> {
-        self.overview_boxed(vhost).await
-    }
-
-    fn overview_boxed<'a>(&'a self, vhost: Option<&'a Name>) -> BoxFuture<'a, Result<Overview, Error>> {
+    pub fn overview<'a>(&'a self, vhost: Option<&'a Name>) -> BoxFuture<'a, Result<Overview, Error>> {
         Box::pin(async move {
             let call = Summarize { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
             let mut sum = Overview::default();

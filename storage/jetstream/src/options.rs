@@ -1,7 +1,6 @@
 //! Configuration of the JetStream backend.
 
 use std::fmt;
-use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +12,7 @@ const NAME_BYTES_MAX: usize = 64;
 const CLAIM_FIELD_BYTES_MAX: usize = 1024;
 const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
-type PasswordSource = Arc<dyn Fn() -> Option<String> + Send + Sync + RefUnwindSafe>;
+type PasswordSource = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Configuration of a [`JetStreamStore`](crate::JetStreamStore). [`Options::new`] returns the defaults.
 #[derive(Clone)]

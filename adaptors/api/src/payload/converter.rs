@@ -212,8 +212,7 @@ fn msgpack_source_class(frame: &Frame, wants_json: bool) -> MediaClass {
         _ if wants_json && is_untyped(media_type) => MediaClass::Json,
         class if wants_json || class == MediaClass::Json => class,
         _ if is_text_type || media_type.is_empty() => MediaClass::Text,
-        // For compatibility with existing job workers, XML, forms and the aliases of MessagePack are sent as
-        // binary data.
+        // Job workers expect XML, forms and the aliases of MessagePack as binary data.
         _ => MediaClass::Binary,
     }
 }

@@ -1,7 +1,6 @@
 //! The users, tokens and vhosts of the configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use framegate_broker::{Name, Principal};
@@ -12,7 +11,7 @@ use super::model::{Permission, Source, Token, TopicPermission, User};
 use super::password::{PasswordHash, digest};
 use super::topic_rules::TopicRule;
 
-type CertificateRights = Arc<dyn Fn(Name) -> Option<Principal> + Send + Sync + RefUnwindSafe>;
+type CertificateRights = Arc<dyn Fn(Name) -> Option<Principal> + Send + Sync>;
 
 /// The read-only part of a directory.
 #[derive(Default)]
@@ -74,7 +73,7 @@ impl Configured {
     /// Lets a client certificate without a user log in, as the principal that `rights` builds for its name.
     pub fn accept_any_certificate(
         &mut self,
-        rights: impl Fn(Name) -> Option<Principal> + Send + Sync + RefUnwindSafe + 'static,
+        rights: impl Fn(Name) -> Option<Principal> + Send + Sync + 'static,
     ) {
         self.certificate_rights = Some(Arc::new(rights));
         self.requires_login = true;
