@@ -9,7 +9,7 @@ use crate::syntax::{Words, is_test_file, parse, remove_tests};
 use crate::workspace::{files, root};
 
 /// Returns the path, relative to the workspace, and the text of each Rust file.
-fn sources() -> impl Iterator<Item = (String, String)> {
+pub(crate) fn sources() -> impl Iterator<Item = (String, String)> {
     files(&[".rs"]).into_iter().map(|path| {
         let name = path.strip_prefix(root()).expect("below the root").display().to_string();
         (name, fs::read_to_string(&path).expect("source"))

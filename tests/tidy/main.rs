@@ -11,5 +11,6 @@ mod links;
 mod manual;
 mod reference;
 mod sources;
+mod surface;
 mod syntax;
 mod workspace;
