@@ -1,7 +1,7 @@
 //! Text parsers. An input is the name of a parser, a space, and the text.
 
-use framegate_adaptor_api::post::Sink;
 use framegate_adaptor_api::util::span_ms;
+use framegate_adaptor_api::webhook::Sink;
 use framegate_broker::{Cursor, Timing};
 use framegate_cloudevents::{Attributes, Expression, Value};
 
