@@ -39,6 +39,7 @@ pub(crate) fn admit_long_poll() -> Result<(), BrokerError> {
 pub trait EndOfInput: Send + Sync {
     /// Makes the end of input cancel the current request.
     fn cancel_request(&self);
+    /// Returns whether the input has ended.
     fn has_arrived(&self) -> bool;
 }
 
