@@ -138,6 +138,11 @@ fn a_member_without_effect_is_refused_with_the_reason() {
         ),
         ("TOPIC_SUBSCRIBE", json!({"topic": "s", "cursor": "c"}), "pass the cursor as 'from'"),
         ("TOPIC_SUBSCRIBE", json!({"topic": "s", "from": "latest", "rewind": 1}), "excludes 'rewind'"),
+        (
+            "TOPIC_SUBSCRIBE",
+            json!({"topic": "s", "from": "last_per_topic", "rewind": 1}),
+            "excludes 'rewind'",
+        ),
         ("CONSUME", json!({"queueName": "q", "autoAck": true, "prefetch": 1}), "excludes 'prefetch'"),
         ("CONSUME", consumer("q", json!({"streamOffset": "first"})), "'q' is not a stream"),
         ("CONSUME", consumer("s", json!({"streamOfset": "first"})), "did you mean 'streamOffset'?"),

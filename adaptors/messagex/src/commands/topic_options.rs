@@ -24,10 +24,7 @@ pub(super) fn parse_start(payload: &Payload<'_>, patterns: &[Name]) -> Result<St
         Some(Start::Offset(_)) if !matches!(patterns, [topic] if !topic.contains(['*', '#'])) => {
             Err(Failure::field("from", format_args!("can be '{text}' only for one topic without wildcards")))
         }
-        Some(start)
-            if !matches!(start, Start::After(_) | Start::LastPerTopic)
-                && count(payload, Key::Rewind) > Some(0) =>
-        {
+        Some(start) if !matches!(start, Start::After(_)) && count(payload, Key::Rewind) > Some(0) => {
             Err(Failure::field("from", "excludes 'rewind', unless it is a cursor"))
         }
         Some(start) => Ok(start),
