@@ -13,5 +13,7 @@ pub const FORBIDDEN: u16 = 4403;
 pub const NOT_FOUND: u16 = 4404;
 /// The client has stopped reading or answering pings.
 pub const TIMEOUT: u16 = 4408;
+/// The subscription has missed events, and its protocol has no loss notice.
+pub const GONE: u16 = 4410;
 /// The client has reached a limit.
 pub const TOO_MANY_REQUESTS: u16 = 4429;

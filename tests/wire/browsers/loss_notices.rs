@@ -73,6 +73,9 @@ fn start_at_a_removed_offset_is_a_gap() {
         }
         let subscribe = json!({"op": "subscribe", "sub": "s", "topic": "t", "from": from});
         assert_eq!(Ws::connect(&address).call(subscribe)["lost"], is_lost);
+        let query = format!("?topic=t&from={from}");
+        let first = Ws::try_connect(&address, &query, "cloudevents.json").expect("connect").receive();
+        assert_eq!(first.map(|event| event["id"].clone()), if is_lost { Err(4410) } else { Ok(json!("99")) });
         let mut client = MessageX::connect(&gateway.address("messagex"));
         assert_eq!(client.ok("TOPIC_SUBSCRIBE", json!({"topic": "t", "from": from}))["lost"], is_lost);
     }

@@ -4,7 +4,8 @@
 //! are acknowledged when they are written, which the client must ask for with `ack=auto`. Publishes get no response.
 //!
 //! Events are published to the URL's topic or, if the URL names a queue or a pattern, to their `subject`. There
-//! are no control messages, and therefore no loss notices. The response to the upgrade request confirms the subscription.
+//! are no control messages, so a loss of events closes the connection. The response to the upgrade request confirms the
+//! subscription.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use framegate_adaptor_api::{
 };
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Reply, Request, RequestId,
-    Settle, Subscribe,
+    Settle, SlowConsumerPolicy, Subscribe,
 };
 use tokio::sync::oneshot;
 
@@ -235,7 +236,8 @@ impl Session for BindingSession {
         match self.source.clone() {
             Source::Topics(patterns, from, _) => {
                 let filter = self.filters.for_start(&from, &self.codec);
-                out.subscribe_filtered(CONSUMER, Subscribe { patterns, from }, filter);
+                let subscribe = Subscribe { patterns, from: from.with_loss_notice() };
+                out.subscribe_filtered(CONSUMER, subscribe, filter);
                 self.is_subscribing = true;
             }
             Source::Leased(Leased::Group(membership)) => {
@@ -316,8 +318,14 @@ impl Session for BindingSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        // The binding cannot report lost events.
+        if let (FeedItem::Lost { requested, .. }, Source::Topics(_, _, slow)) = (item, &self.source)
+            // With another policy, the client has asked to skip events when it is slow.
+            && (requested.is_some() || *slow == SlowConsumerPolicy::default())
+        {
+            out.close(close_code::GONE, "events were lost; from=earliest reads those that remain");
+        }
         if let FeedItem::Event(event) = item
+            && out.close.is_none()
             && self.filters.matches_message(&self.codec, self.codec.feed_event(event))
         {
             if let Some(json) = shared_json(event, &self.codec) {
