@@ -83,8 +83,6 @@ pub const DEATHS_MAX: usize = 16;
 pub const ANNOTATIONS_MAX: usize = 32;
 /// Maximum size of the names and values of those annotations.
 pub const ANNOTATION_BYTES_MAX: usize = 4 * 1024;
-/// Internal: maximum number of topics merged by position during replay. Wider patterns replay from the recent journal.
-pub const REPLAY_TOPICS_MAX: usize = 1000;
 /// Maximum distance between a group's oldest unsettled offset that has not failed, and the next one delivered. At the
 /// limit, new deliveries wait until that event is settled or fails.
 pub const GROUP_GAP_MAX: u64 = 65_536;

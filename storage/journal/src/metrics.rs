@@ -20,8 +20,6 @@ pub struct JournalMetrics {
     pub writes: AtomicU64,
     /// Syncs of segments.
     pub syncs: AtomicU64,
-    /// Time spent in those syncs, in microseconds.
-    pub sync_us: AtomicU64,
     /// Blocks written.
     pub blocks: AtomicU64,
     /// Sync marks written. A mark is an empty block that records how far the log has been synced.

@@ -154,7 +154,6 @@ impl Writer {
 
     /// Syncs the open segment. Never retried.
     pub(crate) fn sync(&mut self) -> Result<(), Halt> {
-        let start = Instant::now();
         if let Some(active) = self.active.as_mut().filter(|active| active.dirty) {
             active.file.sync().map_err(|error| fatal("sync", &active.segment.path, &error))?;
             active.dirty = false;
@@ -162,7 +161,6 @@ impl Writer {
             JournalMetrics::add(&self.shared.metrics.syncs, 1);
         }
         self.last_sync = Instant::now();
-        JournalMetrics::add(&self.shared.metrics.sync_us, (self.last_sync - start).as_micros() as u64);
         self.synced = self.written;
         let mut state = lock(&self.shared.state);
         state.synced = self.synced;

@@ -9,8 +9,7 @@ use super::metrics::DriverMetrics;
 use crate::session::SessionContext;
 use crate::session::auth::Authenticator;
 
-/// The dependencies of [`drive_stream`](crate::internal::drive_stream) and [`drive_websocket`](crate::internal::drive_websocket).
-/// Cheap to clone.
+/// The dependencies of a driver, such as [`drive_stream`](crate::internal::drive_stream). Cheap to clone.
 #[derive(Clone)]
 pub struct DriverDeps {
     /// The broker.

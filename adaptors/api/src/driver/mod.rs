@@ -58,7 +58,6 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
-use axum::extract::ws::WebSocket;
 use futures_util::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -90,21 +89,6 @@ where
 {
     let registration = register(&deps.context, connections::Transport::Tcp);
     drive_broker(StreamTransport::new(stream), session, deps, registration)
-}
-
-/// Runs a session over a WebSocket until it closes. The caller sets size limits during the upgrade.
-///
-/// axum's socket can be neither read nor half-closed after the closing handshake. Later input, such as a pong, then
-/// resets the connection, and a lagging client can lose automatically acknowledged deliveries. The WebSockets of
-/// [`register_protocol!`](crate::register_protocol) and [`websocket_router`](crate::internal::websocket_router) linger
-/// instead, so prefer those.
-pub fn drive_websocket(
-    socket: WebSocket,
-    session: Box<dyn Session>,
-    deps: DriverDeps,
-) -> impl Future<Output = ()> + Send {
-    let registration = register(&deps.context, connections::Transport::WebSocket);
-    drive_broker(websocket_transport(socket, &*session), session, deps, registration)
 }
 
 /// Registers a connection of which only the session's context is known.

@@ -5,7 +5,7 @@
 
 use std::task::{Context, Poll};
 
-use axum::extract::ws::{Message, Utf8Bytes, WebSocket};
+use axum::extract::ws::{Message, Utf8Bytes};
 use bytes::Bytes;
 use tungstenite::protocol::CloseFrame;
 use tungstenite::protocol::frame::Frame;
@@ -54,8 +54,6 @@ pub(super) trait DirectWrite {
         false
     }
 }
-
-impl DirectWrite for WebSocket {}
 
 /// The item type of a socket.
 pub(super) trait Outgoing: Sized + Send {

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use axum::Error;
 use axum::extract::ws::Message;
-use axum::extract::ws::WebSocketUpgrade;
+use axum::extract::ws::{WebSocket, WebSocketUpgrade};
 use bytes::Bytes;
 use framegate_broker::RequestId;
 use futures_util::{Sink, Stream};
@@ -282,6 +282,8 @@ async fn close_frame_waits_for_automatic_acks_after_an_ack_after_write() {
     pair.broker.emit(vec![delivery("last")]);
     assert_eq!(pair.receive.recv().await, Some(Message::Text("last\n".into())));
 }
+
+impl DirectWrite for WebSocket {}
 
 /// Starts a server with a message limit of 1000 bytes and returns its URL.
 async fn serve() -> String {
