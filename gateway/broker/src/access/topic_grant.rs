@@ -8,8 +8,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use regex_lite::Regex;
-
 use crate::AMQ_TOPIC;
 use crate::access::AccessRules;
 use crate::access::name_pattern::NamePattern;
@@ -50,25 +48,14 @@ impl TopicGrant {
     /// Creates a restriction for `vhost`, or for every vhost if it is `*`. `write` must match routing keys
     /// and `read` binding keys. `None` allows no key, and the empty pattern allows every key.
     #[must_use]
-    pub fn new(vhost: Name, exchange: Name, write: Option<Regex>, read: Option<Regex>) -> Self {
-        Self::with_patterns(vhost, exchange, write.map(NamePattern::from), read.map(NamePattern::from))
-    }
-
-    /// Like [`new`](Self::new), with PCRE-style patterns.
-    #[must_use]
-    pub fn with_patterns(
-        vhost: Name,
-        exchange: Name,
-        write: Option<NamePattern>,
-        read: Option<NamePattern>,
-    ) -> Self {
+    pub fn new(vhost: Name, exchange: Name, write: Option<NamePattern>, read: Option<NamePattern>) -> Self {
         let expansions = write.iter().chain(&read).any(has_variables).then(Arc::default);
         Self { vhost, exchange, keys: AccessRules::new(None, write, read), expansions }
     }
 
     pub(super) fn with_rules(vhost: Name, exchange: Name, keys: &AccessRules) -> Self {
         let pattern = |access| keys.pattern(access).cloned();
-        Self::with_patterns(vhost, exchange, pattern(Access::Write), pattern(Access::Read))
+        Self::new(vhost, exchange, pattern(Access::Write), pattern(Access::Read))
     }
 
     pub(super) fn applies_to(&self, vhost: &str, exchange: &str) -> bool {
@@ -169,7 +156,7 @@ mod tests {
     fn allows(pattern: &str, user: &str, vhost: &str, key: &str) -> bool {
         let any = Name::from_static("*");
         let exchange = Name::from_static("logs");
-        let grant = TopicGrant::with_patterns(any, exchange, NamePattern::new(pattern).ok(), None);
+        let grant = TopicGrant::new(any, exchange, NamePattern::new(pattern).ok(), None);
         // Another user's expansion must not be reused.
         grant.allows_user("other", "other", Access::Write, Some(key));
         grant.allows_user(user, vhost, Access::Write, Some(key))

@@ -150,7 +150,7 @@ fn compile(
         Grant::new(to_name(vhost), AccessRules::new(pattern(configure), pattern(write), pattern(read)))
     });
     let topic_grants = topic_permissions.iter().map(|TopicPermission { vhost, exchange, write, read }| {
-        TopicGrant::with_patterns(to_name(vhost), to_name(exchange), pattern(write), pattern(read))
+        TopicGrant::new(to_name(vhost), to_name(exchange), pattern(write), pattern(read))
     });
     Principal::new(to_name(name), tags, grants.collect()).with_topic_grants(topic_grants.collect())
 }

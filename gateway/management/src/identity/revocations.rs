@@ -173,18 +173,7 @@ impl Identity {
     ///
     /// # Errors
     /// See [`RevokeError`].
-    pub async fn revoke_jwts(
-        &self,
-        actor: &Principal,
-        vhost: &str,
-        user: &str,
-        ttl: Duration,
-    ) -> Result<(), RevokeError> {
-        self.apply_revocation(JwtRevocation::new(actor, vhost, user, ttl)).await
-    }
-
-    /// Like [`revoke_jwts`](Self::revoke_jwts), with more options.
-    pub async fn apply_revocation(&self, revocation: JwtRevocation<'_>) -> Result<(), RevokeError> {
+    pub async fn revoke_jwts(&self, revocation: JwtRevocation<'_>) -> Result<(), RevokeError> {
         let JwtRevocation { actor, vhost, user, ttl, is_everywhere, issued_until_ms } = revocation;
         if !user.starts_with(JWT_USER_PREFIX) || Name::declared(user).is_err() {
             let user: String = user.chars().take(80).collect();

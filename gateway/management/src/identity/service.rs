@@ -228,7 +228,7 @@ impl Identity {
                 Some(served) => served,
                 None => ServedVhosts::load(self.broker()?, None).await?,
             };
-            served.update_changed(&self.directory(), |_| true).await?;
+            served.update(&self.directory(), |_| true).await?;
             let store = self.store();
             *self.served() = store.is_some().then_some(served);
             Ok(())

@@ -133,12 +133,7 @@ pub fn principal_with_rules(
     if rules.iter().any(|rule| rule.uses(CLIENT_ID)) {
         let [write, read] =
             [Access::Write, Access::Read].map(|access| compile(&rules, access, &name, CLIENT_ID));
-        topic_grants.push(TopicGrant::with_patterns(
-            vhost.clone(),
-            Name::from_static(AMQ_TOPIC),
-            write?,
-            read?,
-        ));
+        topic_grants.push(TopicGrant::new(vhost.clone(), Name::from_static(AMQ_TOPIC), write?, read?));
         rules.retain(|rule| !(rule.denies() && rule.uses(CLIENT_ID)));
     }
     let [write, read] = [Access::Write, Access::Read].map(|access| compile(&rules, access, &name, ANY_TEXT));

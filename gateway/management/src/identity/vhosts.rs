@@ -97,25 +97,12 @@ impl ServedVhosts {
         })
     }
 
-    /// Adds and removes vhosts to match `directory`. `is_placed_here` selects those of this shard.
+    /// Adds and removes vhosts to match `directory`. `is_placed_here` selects those of this shard. It must select
+    /// the same vhosts in each call, because a call visits only those that have changed since the last update.
     ///
     /// # Errors
     /// `Unavailable` if the broker fails. Another call continues the work.
     pub async fn update(
-        &mut self,
-        directory: &Directory,
-        is_placed_here: impl Fn(&str) -> bool,
-    ) -> Result<(), IdentityError> {
-        self.applied = None;
-        self.update_changed(directory, is_placed_here).await
-    }
-
-    /// Like [`update`](Self::update), but visits only the vhosts that have changed since the last update.
-    /// `is_placed_here` must select the same vhosts as it did then.
-    ///
-    /// # Errors
-    /// As for `update`.
-    pub async fn update_changed(
         &mut self,
         directory: &Directory,
         is_placed_here: impl Fn(&str) -> bool,

@@ -111,7 +111,7 @@ async fn revocation_of_a_whole_token_also_names_a_vhost_for_release_0_1_3() {
     let server = Server::secured().await;
     let actor = admin("root");
     let revocation = JwtRevocation::new(&actor, "/", "jwt:ann", Duration::from_secs(3600)).everywhere();
-    server.identity.apply_revocation(revocation).await.unwrap();
+    server.identity.revoke_jwts(revocation).await.unwrap();
 
     let server = server.restart(with_root("secret")).await;
     let directory = server.identity.directory();

@@ -105,7 +105,7 @@ async fn outdated_directory_does_not_expose_a_new_vhost_to_an_earlier_deletion()
 
     let mut vhosts = ServedVhosts::load(shard.clone(), None).await.unwrap();
     for directory in [created, deleted, primary.identity.directory()] {
-        vhosts.update_changed(&directory, |_| true).await.unwrap();
+        vhosts.update(&directory, |_| true).await.unwrap();
         assert!(has_queue(&shard).await, "{directory:?}");
     }
 }
@@ -121,8 +121,8 @@ async fn shard_deletes_a_vhost_that_came_and_went_between_two_directories() {
     primary.apply(vec![Change::DeleteVhost { name: "shop".into() }]).await;
 
     let mut vhosts = ServedVhosts::load(other.clone(), None).await.unwrap();
-    vhosts.update_changed(&outdated, |_| true).await.unwrap();
+    vhosts.update(&outdated, |_| true).await.unwrap();
     assert!(other.has_vhost(&name("shop")));
-    vhosts.update_changed(&primary.identity.directory(), |_| true).await.unwrap();
+    vhosts.update(&primary.identity.directory(), |_| true).await.unwrap();
     assert!(!other.has_vhost(&name("shop")));
 }

@@ -124,7 +124,7 @@ impl Logins {
             return Box::pin(ready(Err(RevokeError::NotFound(detail.to_owned()))));
         }
         let known_logins = self.jwt.principals(revocation.user());
-        Box::pin(self.identity.apply_revocation(revocation.covering(&known_logins)))
+        Box::pin(self.identity.revoke_jwts(revocation.covering(&known_logins)))
     }
 
     /// Returns whether neither the directory nor the JWT verifier is responsible for a login. A wrong password of a

@@ -193,7 +193,7 @@ impl Entry<'_> {
         let mut topic_grants = Vec::new();
         for (index, permission) in self.keys.iter().enumerate() {
             let key = format!("{}.topic_permissions[{index}]", self.path);
-            topic_grants.push(TopicGrant::with_patterns(
+            topic_grants.push(TopicGrant::new(
                 self.name(&permission.vhost, &key)?,
                 self.name(&permission.exchange, &key)?,
                 self.key_pattern(&permission.write, &key)?,

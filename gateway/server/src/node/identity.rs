@@ -193,9 +193,7 @@ impl ShardIdentity {
         if vhosts.has_lost_vhost(&directory) {
             self.connections.revalidate_mirrors().await;
         }
-        vhosts
-            .update_changed(&directory, |name| self.placement.get(name).copied().unwrap_or(0) == self.index)
-            .await
+        vhosts.update(&directory, |name| self.placement.get(name).copied().unwrap_or(0) == self.index).await
     }
 }
 
