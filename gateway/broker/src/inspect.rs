@@ -46,6 +46,8 @@ pub struct InspectedQueue {
     pub vhost: Name,
     /// The queue name.
     pub name: Name,
+    /// A label such as `(mqtt session kitchen)`. Only the queues of sessions have one, because they all share one name.
+    pub label: Option<Name>,
     /// The number of messages.
     pub messages: u64,
     /// The total size of the messages, in frame bytes.
@@ -78,12 +80,6 @@ pub struct InspectedTopic {
 /// # Errors
 /// Fails on a storage error, a missing body or an unsupported record.
 pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
-    inspect_with_labels(store).map(|(inspection, _)| inspection)
-}
-
-/// Like [`inspect()`], and also returns each queue's label, such as `(mqtt session kitchen)`. Only the queues of
-/// sessions have labels, because they all share one name.
-pub fn inspect_with_labels(store: &dyn ShardStore) -> Result<(Inspection, Vec<Option<Name>>), StartError> {
     let shard = ShardId(0);
     let loaded = load(store, shard)?;
     check_bodies(&loaded.state, store, shard)?;
@@ -97,6 +93,7 @@ pub fn inspect_with_labels(store: &dyn ShardStore) -> Result<(Inspection, Vec<Op
     let queues = state.queues().map(|queue| InspectedQueue {
         vhost: queue.vhost.clone(),
         name: queue.spec.name.clone(),
+        label: session_queue_label(queue),
         messages: queue.count,
         bytes: queue.bytes,
         next: queue.next_logged,
@@ -110,8 +107,7 @@ pub fn inspect_with_labels(store: &dyn ShardStore) -> Result<(Inspection, Vec<Op
         first: topic.entries.first(),
         next: topic.entries.next(),
     });
-    let labels = state.queues().map(session_queue_label).collect();
-    let inspection = Inspection {
+    Ok(Inspection {
         from: loaded.from,
         snapshot_time_ms: loaded.snapshot_time_ms,
         next: loaded.next,
@@ -125,8 +121,7 @@ pub fn inspect_with_labels(store: &dyn ShardStore) -> Result<(Inspection, Vec<Op
         exchanges: state.exchanges.len(),
         bindings: state.bindings.iter().count(),
         remembered: state.dedups.len(),
-    };
-    Ok((inspection, labels))
+    })
 }
 
 /// Returns a hash of the state in a log, independent of its snapshots. This function blocks.

@@ -79,7 +79,7 @@ pub use handle::{KvReplica, PublishCheck, Queries};
 pub use histogram::{Histogram, Latencies};
 pub use inspect::{
     Fingerprints, InspectedQueue, InspectedTopic, Inspection, discarded_bodies, fingerprint, inspect,
-    inspect_with_labels, lost_records, unreadable,
+    lost_records, unreadable,
 };
 pub use invariant::invariant_violations;
 pub use limits::Limits;

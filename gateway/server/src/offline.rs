@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use framegate_broker::{Inspection, Name, StartError, discarded_bodies, inspect_with_labels, lost_records};
+use framegate_broker::{Inspection, StartError, discarded_bodies, lost_records};
 use framegate_storage::{LogStatus, Pos, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::{Journal, LostRange, Repaired, StoredFile, repair as repair_journal};
 use serde_json::{Value, json};
@@ -65,8 +65,8 @@ fn inspect_shard(location: &Location) -> Result<Option<Value>, FatalError> {
     if store.status(ShardId(0))? == LogStatus::Unfinished {
         return Err(location.unfinished());
     }
-    let (inspection, labels) = with_retries(|| inspect_with_labels(&*store))?;
-    let mut report = to_json(&*store, &inspection, &labels);
+    let inspection = with_retries(|| framegate_broker::inspect(&*store))?;
+    let mut report = to_json(&*store, &inspection);
     report["location"] = location.to_string().into();
     Ok(Some(report))
 }
@@ -161,20 +161,20 @@ fn lost_ranges_json(repaired: &Repaired) -> Vec<Value> {
 fn read_report(dir: &Path) -> Result<Value, StartError> {
     let journal = Journal::open_read_only(dir)?;
     journal.verify()?;
-    let (report, labels) = inspect_with_labels(&journal)?;
+    let report = framegate_broker::inspect(&journal)?;
     let live: HashMap<Pos, u64> =
         report.extents.iter().chain(&report.bodies).map(|(extent, live)| (extent.first, *live)).collect();
     let file = |file: StoredFile| json!({ "file": file.name, "bytes": file.bytes, "live_bytes": live.get(&file.first) });
     let segments: Vec<Value> = journal.segment_files().into_iter().map(file).collect();
     let bodies: Vec<Value> = journal.body_files().into_iter().map(file).collect();
-    let mut json = to_json(&journal, &report, &labels);
+    let mut json = to_json(&journal, &report);
     json["dir"] = json!(dir);
     json["segments"] = segments.into();
     json["bodies"] = bodies.into();
     Ok(json)
 }
 
-fn to_json(store: &dyn ShardStore, report: &Inspection, labels: &[Option<Name>]) -> Value {
+fn to_json(store: &dyn ShardStore, report: &Inspection) -> Value {
     let disk_bytes = store.usage(ShardId(0)).disk_bytes;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let age = (report.snapshot_time_ms > 0)
@@ -182,13 +182,12 @@ fn to_json(store: &dyn ShardStore, report: &Inspection, labels: &[Option<Name>])
     let queues: Vec<Value> = report
         .queues
         .iter()
-        .zip(labels)
-        .map(|(q, label)| {
+        .map(|q| {
             let mut queue = json!({
                 "vhost": &*q.vhost, "name": &*q.name, "messages": q.messages, "bytes": q.bytes,
                 "next": q.next, "delivered": q.delivered,
             });
-            if let Some(label) = label {
+            if let Some(label) = &q.label {
                 queue["label"] = label.as_str().into();
             }
             queue
