@@ -1,6 +1,6 @@
 //! Messages that the broker itself publishes to an engine's topics.
 
-use framegate_broker::routes::{RouteHooks, RouteSpec, Routes};
+use framegate_broker::routes::{RouteHooks, RouteSpec, Routes, Startup};
 use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, BindTarget, BrokerError, DeathReason, Define, Publish, Query, QueueProperties,
     Reply, Request,
@@ -60,7 +60,9 @@ async fn dead_letter_cycle_through_the_engine_ends() {
 async fn route_sends_to_the_engine_and_cannot_loop_through_it() {
     let setup = Setup::new();
     let gateway = setup.start();
-    let routes = Routes::start(&gateway.broker, &[name("/")], &[], RouteHooks::default()).await.unwrap();
+    let routes = Routes::start(&gateway.broker, &[name("/")], &[], Startup::default(), RouteHooks::default())
+        .await
+        .unwrap();
     let route = |from: &str, to: &str| RouteSpec::new(from.parse().unwrap(), to.parse().unwrap());
     routes.add(&admin(), route("queue:source", "topic:orders.new")).await.unwrap();
     gateway.bind("bound", "orders.new", Default::default()).await;
@@ -116,7 +118,9 @@ async fn clients_cannot_reach_the_outbound_queue() {
 #[tokio::test]
 async fn route_can_return_a_dead_letter_to_its_queue() {
     let gateway = Setup::new().start();
-    let routes = Routes::start(&gateway.broker, &[name("/")], &[], RouteHooks::default()).await.unwrap();
+    let routes = Routes::start(&gateway.broker, &[name("/")], &[], Startup::default(), RouteHooks::default())
+        .await
+        .unwrap();
     let to_retry = QueueProperties { dead_letter_exchange: Some(name("")), ..expiring_into("retry") };
     gateway.bind("work", "orders.new", to_retry).await;
     gateway.bind("seen", "orders.new", Default::default()).await;
@@ -131,7 +135,9 @@ async fn route_can_return_a_dead_letter_to_its_queue() {
 #[tokio::test]
 async fn broker_event_causes_no_event_after_passing_through_the_engine() {
     let gateway = Setup::new().start();
-    let routes = Routes::start(&gateway.broker, &[name("/")], &[], RouteHooks::default()).await.unwrap();
+    let routes = Routes::start(&gateway.broker, &[name("/")], &[], Startup::default(), RouteHooks::default())
+        .await
+        .unwrap();
     let route = RouteSpec::new("queue:events".parse().unwrap(), "topic:orders.events".parse().unwrap());
     routes.add(&admin(), route).await.unwrap();
     let published = binding(AMQ_EVENT, BindTarget::Queue(name("events")), "message.published");
@@ -146,7 +152,9 @@ async fn broker_event_causes_no_event_after_passing_through_the_engine() {
 #[tokio::test]
 async fn route_from_the_poison_topic_does_not_loop() {
     let gateway = Setup::new().start();
-    let routes = Routes::start(&gateway.broker, &[name("/")], &[], RouteHooks::default()).await.unwrap();
+    let routes = Routes::start(&gateway.broker, &[name("/")], &[], Startup::default(), RouteHooks::default())
+        .await
+        .unwrap();
     let route =
         RouteSpec::new("topic:framegate.poison".parse().unwrap(), "topic:orders.bad".parse().unwrap());
     routes.add(&admin(), route).await.unwrap();

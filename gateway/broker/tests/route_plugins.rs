@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::routes::relay::{RelayPlugin, Task};
-use framegate_broker::routes::{Predicate, RemoteUrl, RouteHooks, RouteInfo, RouteSpec, RouteState, Routes};
+use framegate_broker::routes::{
+    Predicate, RemoteUrl, RouteHooks, RouteInfo, RouteSpec, RouteState, Routes, Startup,
+};
 use framegate_broker::{Limits, Publish, Request};
 
 use crate::support::{Client, anyone, frame, name, start, start_on};
@@ -54,12 +56,17 @@ async fn a_stored_filter_that_no_longer_compiles_blocks_its_route_and_keeps_its_
     let mut spec = spec();
     spec.filter = Some("f()".to_owned());
     let working = with_filter(|_| Ok(Arc::new(|_, _| true)));
-    Routes::start(&broker, &vhosts, &[], working.clone()).await.unwrap().add(&anyone(), spec).await.unwrap();
+    Routes::start(&broker, &vhosts, &[], Startup::default(), working.clone())
+        .await
+        .unwrap()
+        .add(&anyone(), spec)
+        .await
+        .unwrap();
     broker.stop().await.unwrap();
 
     let broker = start_on(&store, Limits::default());
     let broken = with_filter(|_| Err("unknown function".to_owned()));
-    let routes = Routes::start(&broker, &vhosts, &[], broken).await.unwrap();
+    let routes = Routes::start(&broker, &vhosts, &[], Startup::default(), broken).await.unwrap();
     let publish = Request::Publish(Publish::to_topic(name("t"), frame("kept")));
     broker.call(&anyone(), &vhosts[0], publish).await.unwrap();
     let route = wait_until_blocked(&routes).await;
@@ -70,7 +77,7 @@ async fn a_stored_filter_that_no_longer_compiles_blocks_its_route_and_keeps_its_
     broker.stop().await.unwrap();
 
     let broker = start_on(&store, Limits::default());
-    let _routes = Routes::start(&broker, &vhosts, &[], working).await.unwrap();
+    let _routes = Routes::start(&broker, &vhosts, &[], Startup::default(), working).await.unwrap();
     let mut client = Client::new(&broker);
     client.consume(1, "q", None).await;
     assert_eq!(client.texts(1).await, ["kept"]);
@@ -82,7 +89,7 @@ async fn a_relay_plugin_that_panics_blocks_only_its_route() {
     let user = anyone();
     let vhost = name("/");
     let hooks = RouteHooks { relay: Some(&FAULTY_RELAY), ..RouteHooks::default() };
-    let routes = Routes::start(&broker, &[name("/")], &[], hooks).await.unwrap();
+    let routes = Routes::start(&broker, &[name("/")], &[], Startup::default(), hooks).await.unwrap();
     routes.set_dialer(Arc::new(|_| failing_task()));
     let mut remote = spec();
     let mut local = spec();

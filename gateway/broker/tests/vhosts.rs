@@ -1,6 +1,6 @@
 //! Vhosts that are added and deleted at run time.
 
-use framegate_broker::routes::{RouteHooks, RouteSpec, Routes};
+use framegate_broker::routes::{RouteHooks, RouteSpec, Routes, Startup};
 use framegate_broker::{
     BindTarget, BindingSpec, Broker, BrokerError, ConsumerId, Define, ExchangeKind, ExchangeSpec, Fetch,
     GroupSpec, JobRequest, Kind, Limits, NewJob, Publish, Query, QueueProperties, QueueSpec, Reply, Request,
@@ -210,8 +210,9 @@ async fn routes_of_an_added_vhost_resume_after_a_restart_and_end_with_it() {
     let user = anyone();
     let shop = name(SHOP);
     let serve = async |broker: &Broker| {
-        let routes =
-            Routes::start(broker, &[name("/")], &[], RouteHooks::default()).await.expect("start failed");
+        let routes = Routes::start(broker, &[name("/")], &[], Startup::default(), RouteHooks::default())
+            .await
+            .expect("start failed");
         broker.admin().add_vhost(&shop).await.expect("add failed");
         routes.add_vhost(&shop).await.expect("add failed");
         routes

@@ -9,7 +9,7 @@ use framegate_adaptor_api::internal::route_hooks;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::state::{StatusLists, Views};
 use framegate_adaptor_api::{Inbound, ServerState};
-use framegate_broker::routes::{Endpoint, RouteSpec, Routes};
+use framegate_broker::routes::{Endpoint, RouteSpec, Routes, Startup};
 use framegate_broker::{
     Broker, BrokerError, Config, HeaderTable, HeaderValue, HeadersFn, Hooks, LoginValidator, Name, Principal,
     Query, Reply, Request, Revocation,
@@ -110,7 +110,7 @@ fn a_header_reader_that_panics_refuses_a_publish_and_stops_no_route() {
     route.filter = Some("NOT EXISTS color".to_owned());
     let hooks = route_hooks(Converter::default());
     let _routes = runtime
-        .block_on(Routes::start(&broker, std::slice::from_ref(&vhost), &[route], hooks))
+        .block_on(Routes::start(&broker, std::slice::from_ref(&vhost), &[route], Startup::default(), hooks))
         .expect("routes");
     let ready = |queue: &Name| match call(Request::Query(Query::Queue(queue.clone()))) {
         Ok(Reply::Queue(queue)) => queue.ready,

@@ -39,7 +39,7 @@ use self::bridge_task::Bridges;
 use self::relay_task::Transports;
 use self::spec::End;
 use self::store::RouteStore;
-use self::supervisor::{Command, Obsolete, Responder, Startup, Supervisor};
+use self::supervisor::{Command, Responder, Supervisor};
 use crate::access::Principal;
 use crate::handle::Broker;
 use crate::types::error::{BrokerError, Kind};
@@ -50,6 +50,7 @@ pub use error::RouteError;
 pub use hooks::{Predicate, RouteHooks};
 pub use spec::{RouteSpec, validate};
 pub use status::{RouteInfo, RouteOrigin, RouteState};
+pub use supervisor::Startup;
 pub use transfer::Moved;
 pub use url::RemoteUrl;
 
@@ -59,10 +60,11 @@ pub use url::RemoteUrl;
 ///
 /// ```
 /// # use framegate_broker::{Broker, Name, Principal};
-/// use framegate_broker::routes::{RouteError, RouteHooks, RouteSpec, Routes};
+/// use framegate_broker::routes::{RouteError, RouteHooks, RouteSpec, Routes, Startup};
 ///
 /// # async fn example(broker: &Broker, user: &Principal) -> Result<(), RouteError> {
-/// let routes = Routes::start(broker, &[Name::from_static("/")], &[], RouteHooks::default()).await?;
+/// let vhosts = [Name::from_static("/")];
+/// let routes = Routes::start(broker, &vhosts, &[], Startup::default(), RouteHooks::default()).await?;
 /// routes.add(user, RouteSpec::new("topic:orders.#".parse()?, "jobs:emails".parse()?)).await?;
 /// # Ok(())
 /// # }
@@ -73,7 +75,7 @@ pub struct Routes {
     supervisors: Mutex<BTreeMap<Name, mpsc::Sender<Command>>>,
     /// `None` in the default value, which has no vhosts.
     broker: Option<Broker>,
-    obsolete: Obsolete,
+    keeps_obsolete: bool,
     transports: Transports,
 }
 
@@ -84,54 +86,13 @@ impl fmt::Debug for Routes {
 }
 
 impl Routes {
-    /// Starts the stored and `configured` routes of `vhosts`, and removes those that are no longer
+    /// Starts the stored and `configured` routes of `vhosts`, and by default removes those that are no longer
     /// configured. Call it once per broker, on a Tokio runtime with timers.
     ///
     /// # Errors
-    /// Fails if the stored routes cannot be read, or if a newly configured route cannot be added.
+    /// Fails if the stored routes cannot be read, or if a newly configured route cannot be added and `startup`
+    /// does not keep obsolete routes.
     pub async fn start(
-        broker: &Broker,
-        vhosts: &[Name],
-        configured: &[RouteSpec],
-        hooks: RouteHooks,
-    ) -> Result<Self, RouteError> {
-        Self::recover(broker, vhosts, configured, Startup::default(), hooks).await
-    }
-
-    /// Like [`Self::start`], but removes and replaces no stored route until [`Self::reconcile`] is called.
-    /// A configured route that conflicts with a stored one waits for that call too.
-    ///
-    /// # Errors
-    /// Fails if the stored routes cannot be read.
-    pub async fn start_keeping(
-        broker: &Broker,
-        vhosts: &[Name],
-        configured: &[RouteSpec],
-        hooks: RouteHooks,
-    ) -> Result<Self, RouteError> {
-        let startup = Startup { obsolete: Obsolete::Keep, is_held: false };
-        Self::recover(broker, vhosts, configured, startup, hooks).await
-    }
-
-    /// Like [`Self::start_keeping`] if `keeps` is set, and otherwise like [`Self::start`]. Until
-    /// [`Self::release`], the routes only collect events, so that an import can declare their queues first.
-    pub async fn start_held(
-        broker: &Broker,
-        vhosts: &[Name],
-        configured: &[RouteSpec],
-        hooks: RouteHooks,
-        keeps: bool,
-    ) -> Result<Self, RouteError> {
-        let obsolete = if keeps { Obsolete::Keep } else { Obsolete::Remove };
-        Self::recover(broker, vhosts, configured, Startup { obsolete, is_held: true }, hooks).await
-    }
-
-    /// Creates the endpoints of the held routes, and starts them. This is idempotent.
-    pub async fn release(&self) -> Result<(), RouteError> {
-        self.call_all(&|_, reply| Command::Release(reply)).await
-    }
-
-    async fn recover(
         broker: &Broker,
         vhosts: &[Name],
         configured: &[RouteSpec],
@@ -146,7 +107,17 @@ impl Routes {
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         let broker = Some(broker.clone());
-        Ok(Self { supervisors: Mutex::new(supervisors), broker, obsolete: startup.obsolete, transports })
+        Ok(Self {
+            supervisors: Mutex::new(supervisors),
+            broker,
+            keeps_obsolete: startup.keeps_obsolete,
+            transports,
+        })
+    }
+
+    /// Creates the endpoints of the held routes, and starts them. This is idempotent.
+    pub async fn release(&self) -> Result<(), RouteError> {
+        self.call_all(&|_, reply| Command::Release(reply)).await
     }
 
     /// Starts the relays, which wait until the server can connect them to its vhosts.
@@ -196,7 +167,7 @@ impl Routes {
         let broker = broker.ok_or_else(|| vhost_not_found(vhost))?;
         let mut supervisors = self.supervisors.lock().await;
         if !supervisors.contains_key(vhost) {
-            let startup = Startup { obsolete: self.obsolete, is_held: false };
+            let startup = Startup { keeps_obsolete: self.keeps_obsolete, is_held: false };
             let supervisor =
                 Supervisor::recover(broker, vhost, Vec::new(), startup, &self.transports).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());

@@ -51,21 +51,15 @@ pub(super) enum Command {
     Stop(oneshot::Sender<()>),
 }
 
-/// What happens at startup to a stored route that the configuration has removed or replaced.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Obsolete {
-    #[default]
-    Remove,
-    /// It runs until [`Command::Reconcile`].
-    Keep,
-}
-
 /// How the routes of a broker start.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Startup {
-    pub(super) obsolete: Obsolete,
-    /// Whether routes only collect their backlogs until [`Command::Release`], and create no endpoints.
-    pub(super) is_held: bool,
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Startup {
+    /// Whether a stored route that the configuration has removed or replaced runs until
+    /// [`Routes::reconcile`](super::Routes::reconcile). A configured route that conflicts with it waits for that too.
+    pub keeps_obsolete: bool,
+    /// Whether routes only collect their backlogs and create no endpoints until
+    /// [`Routes::release`](super::Routes::release), so that an import can declare their queues first.
+    pub is_held: bool,
 }
 
 /// A route, and the queue or backlog that it reads.
@@ -109,7 +103,7 @@ impl Supervisor {
         broker: &Broker,
         vhost: &Name,
         mut configured: Vec<RouteSpec>,
-        Startup { obsolete, is_held }: Startup,
+        Startup { keeps_obsolete, is_held }: Startup,
         transports: &Transports,
     ) -> Result<Self, RouteError> {
         let (active, routes) = watch::channel(Arc::default());
@@ -141,7 +135,7 @@ impl Supervisor {
                     supervisor.resume(route).await?;
                 }
                 None if route.origin == RouteOrigin::Api => supervisor.resume(route).await?,
-                _ if obsolete == Obsolete::Keep => {
+                _ if keeps_obsolete => {
                     let name = route.spec.name();
                     tracing::info!(%vhost, route = name, "keeping a route that other nodes may have configured");
                     kept.push(route.clone());
@@ -163,7 +157,7 @@ impl Supervisor {
             let route = spec.name();
             match supervisor.add(spec, RouteOrigin::Config, predecessor.as_ref()).await {
                 // A route that was kept may have its name, or form a cycle with it.
-                Err(error) if obsolete == Obsolete::Keep => {
+                Err(error) if keeps_obsolete => {
                     tracing::warn!(%vhost, route, %error, "cannot add a configured route yet");
                 }
                 result => result.map(drop)?,

@@ -8,7 +8,7 @@ use framegate_adaptor_api::session::UnfinishedBudget;
 use framegate_adaptor_api::state::Views;
 use framegate_adaptor_api::{Client, HttpContext, ServerState};
 use framegate_broker::feed::From;
-use framegate_broker::routes::{RouteHooks, RouteSpec};
+use framegate_broker::routes::{RouteHooks, RouteSpec, Startup};
 use framegate_broker::{
     BindTarget, BindingSpec, Config, Consume, ConsumerId, Define, Effect, Fetch, GroupSpec, Member, Publish,
     QueueSpec, Reply, Request, RequestId, Subscribe, TopicSpec,
@@ -42,7 +42,8 @@ impl Shard {
         let store = Arc::new(MemoryStore::new());
         let config = Config { hooks: broker_hooks(&adaptors), ..Config::default() };
         let broker = Broker::start(store, config).unwrap();
-        let routes = Routes::start(&broker, &vhosts, &[], RouteHooks::default()).await.unwrap();
+        let routes =
+            Routes::start(&broker, &vhosts, &[], Startup::default(), RouteHooks::default()).await.unwrap();
         let state = ServerState::default();
         state.get_or_init(|| routes);
         let management = Management::new(&HttpContext {

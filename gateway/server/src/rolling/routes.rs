@@ -9,7 +9,7 @@ use std::time::Duration;
 use framegate_adaptor_api::ServerState;
 use framegate_adaptor_api::internal::task;
 use framegate_broker::Broker;
-use framegate_broker::routes::{RouteError, RouteHooks, Routes};
+use framegate_broker::routes::{RouteError, RouteHooks, Routes, Startup};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -38,12 +38,8 @@ pub(crate) async fn start_routes(
     let mut imported = node.imported.clone();
     // A route would create the queues of the definitions without their arguments.
     let is_held = !*imported.borrow();
-    let routes = match (is_held, keeps) {
-        (true, _) => Routes::start_held(broker, &vhosts, configured, hooks, keeps).await,
-        (false, true) => Routes::start_keeping(broker, &vhosts, configured, hooks).await,
-        (false, false) => Routes::start(broker, &vhosts, configured, hooks).await,
-    };
-    let routes = routes.map_err(failed)?;
+    let startup = Startup { keeps_obsolete: keeps, is_held };
+    let routes = Routes::start(broker, &vhosts, configured, startup, hooks).await.map_err(failed)?;
     let routes = state.get_or_init(|| routes);
     if is_held {
         // The shard may not be serving yet when the import ends.
