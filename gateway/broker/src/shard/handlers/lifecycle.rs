@@ -18,6 +18,7 @@ use crate::shard::group::RetryDelay;
 use crate::shard::ids::{AnswerTo, ConsumerKey, PullId};
 use crate::shard::log::QueueKind::{self, Group, Job, Plain, Session};
 use crate::shard::queue::Recipient;
+use crate::types::error::BrokerError;
 use crate::types::group::Member;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job_group::JobSelector;
@@ -188,6 +189,11 @@ pub(super) fn end_leases(shard: &mut Shard, queue: QueueId, key: ConsumerKey, se
         Plain | Job | Session => job::on_leases_released(shard, queue, seqs),
         Group => shard.groups.mark_unblocked(queue, key),
     }
+}
+
+/// Checks a worker's report before its lease is resolved, so that a refusal leaves the lease in place.
+pub(super) fn admit_report(shard: &mut Shard, report: &JobReport) -> Result<(), BrokerError> {
+    job::admit_report(shard, report)
 }
 
 /// Applies a consumer's result or error. Returns the messages that are still to be settled.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::{Shard, consume, dead_letter, expiry, job, lifecycle, poison, reply, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, lifecycle, poison, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::shard::consumer::{Leases, Released};
@@ -15,7 +15,7 @@ use crate::types::request::{Lease, Outcome, Reply, Settle};
 /// Settles all the deliveries that a request names, or none if any of them is unknown.
 pub(super) fn handle(shard: &mut Shard, to: AnswerTo, connection: ConnectionId, mut request: Settle) {
     if let Some(report) = &request.report
-        && let Err(error) = job::admit_report(shard, report)
+        && let Err(error) = lifecycle::admit_report(shard, report)
     {
         return reply::gated(shard, to, Err(error));
     }
