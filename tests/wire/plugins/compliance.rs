@@ -192,5 +192,5 @@ fn cloudevents_binding_complies_against_a_broker() {
     // The request starts the subscription and nothing confirms it, so it starts at the earliest event.
     let scenario = Scenario::new("cloudevents-ws").with_subprotocol("cloudevents.json");
     let scenario = scenario.with_query("topic", TOPIC).with_query("from", "earliest");
-    assert_complies(scenario.subscribes("", "", "").without_loss_notice());
+    assert_complies(scenario.subscribes("", "", ""));
 }
