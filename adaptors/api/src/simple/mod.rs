@@ -36,6 +36,7 @@ mod flush;
 mod group;
 mod input;
 mod opening;
+mod register;
 mod session;
 
 pub use self::command::{Command, Commands};
@@ -95,75 +96,4 @@ pub trait SimpleProtocol: Default + Send + 'static {
     /// Write nothing if the protocol cannot express the event. The session then takes a safe alternative,
     /// which each [`Event`] describes. To leave an event out on purpose, call [`Output::skip`].
     fn write(&mut self, event: Event<'_, Self::Context>, out: &mut Output<'_>);
-}
-
-/// Registers a [`SimpleProtocol`] with its listeners and its [`FrameAdaptor`](crate::FrameAdaptor). Call it outside any function.
-///
-/// `register_protocol!(Lines, name: "lines", tcp: 7000, websocket: 7001);` adds the TCP listener `lines`, and
-/// the listener `lines-ws`, which carries the same byte stream in WebSocket messages at the path `/lines`.
-///
-/// Both are off until an operator gives them an address, as in `--listen lines=127.0.0.1:7000`, and accept
-/// the TLS settings of any listener. The ports are the protocol's usual ones. The name is a lowercase literal.
-///
-/// Every part after the name is optional. They have this order:
-///
-/// | Part | Adds |
-/// |---|---|
-/// | `tcp: PORT` | The listener `NAME`. |
-/// | `websocket: PORT` | The listener `NAME-ws`. |
-/// | `http: PORT, routes: FUNCTION` | The listener `NAME-http`; see [`Mount::http`](crate::Mount::http). |
-/// | `settings: TYPE` | The section `[protocols.NAME]`, which is checked at startup; see [`Opening::settings`]. |
-///
-/// # Examples
-///
-/// If the protocol's clients expect another WebSocket path or a subprotocol, give both:
-///
-/// ```
-/// # use framegate_adaptor_api::{Serve, prelude::*};
-/// # #[derive(Default)]
-/// # struct Chat;
-/// # impl SimpleProtocol for Chat {
-/// #     type Context = ();
-/// #     fn parse(&mut self, input: &mut Input<'_>, _: &mut Commands<'_, ()>) -> Result<(), ParseError> {
-/// #         input.line().map(drop)
-/// #     }
-/// #     fn write(&mut self, _: Event<'_, ()>, _: &mut Output<'_>) {}
-/// # }
-/// register_protocol!(Chat, name: "chat", tcp: 7000, websocket: 7001, path: "/", subprotocols: ["chat.v1"]);
-///
-/// let mount = &Protocol::find("chat").expect("a registered plugin").mounts[1];
-/// assert!(matches!(mount.serve, Serve::WebSocket { path: "/", subprotocols: ["chat.v1"], .. }));
-/// ```
-#[macro_export]
-macro_rules! register_protocol {
-    (
-        $protocol:ty, name: $name:literal
-        $(, tcp: $tcp:expr)?
-        $(, websocket: $websocket:expr $(, path: $path:expr, subprotocols: $subprotocols:expr)?)?
-        $(, http: $http:expr, routes: $routes:expr)?
-        $(, settings: $settings:ty)?
-        $(,)?
-    ) => {
-        const _: () = {
-            const MOUNTS: &[$crate::Mount] = &[
-                $($crate::Mount::stream($name, $crate::DefaultListener::Off($tcp), |context| {
-                    $crate::internal::open_simple::<$protocol>($name, context, None)
-                }),)?
-                $($crate::Mount::websocket(
-                    concat!($name, "-ws"),
-                    $crate::DefaultListener::Off($websocket),
-                    // The first element is the given value, or else the default.
-                    [$($path,)? concat!("/", $name)][0],
-                    [$(&$subprotocols as &[&str],)? &[] as &[&str]][0],
-                    |context, request| Ok($crate::internal::open_simple_websocket::<$protocol>($name, context, request)),
-                ),)?
-                $($crate::Mount::http(concat!($name, "-http"), $crate::DefaultListener::Off($http), $routes),)?
-            ];
-            $crate::inventory::submit! {
-                $crate::Protocol::new($name, MOUNTS)
-                    $(.check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
-                    .adaptor(|| $crate::internal::simple_adaptor($name))
-            }
-        };
-    };
 }
