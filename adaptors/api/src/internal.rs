@@ -1,6 +1,7 @@
 //! Items that only framegate's own crates and this crate's macros use. They may change in any release.
 
 pub use crate::connections::mirror::MirrorHost;
+pub use crate::dedup::{DedupTarget, Publisher, content_hash, dedup_key, deduplicate};
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
 pub use crate::driver::last_events::LastEventsDeadline;
 pub use crate::driver::linger::{is_last_flush, linger};

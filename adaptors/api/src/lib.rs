@@ -71,6 +71,7 @@ pub mod codec;
 pub mod compliance;
 pub mod connections;
 mod counter;
+mod dedup;
 mod driver;
 pub mod http;
 pub mod import;

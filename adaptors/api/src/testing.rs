@@ -332,5 +332,5 @@ fn welcome(login: &Login) -> Result<Welcome, LoginError> {
         Credentials::Anonymous => "anonymous",
     };
     let vhost = login.vhost.as_deref().unwrap_or("/");
-    Ok(Welcome { connection: ConnectionId(1), user: Name::new(user)?, vhost: Name::new(vhost)? })
+    Ok(Welcome { connection: ConnectionId(1), user: Name::new(user)?, account: 0, vhost: Name::new(vhost)? })
 }

@@ -30,6 +30,7 @@ fn welcome(user: &str) -> Result<framegate_adaptor_api::Welcome, LoginError> {
     Ok(framegate_adaptor_api::Welcome {
         connection: framegate_broker::ConnectionId(1),
         user: framegate_broker::Name::new(user)?,
+        account: 0,
         vhost: framegate_broker::Name::from_static("/"),
     })
 }

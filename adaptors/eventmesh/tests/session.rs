@@ -94,6 +94,7 @@ fn invalid_credentials_fall_back_to_anonymous_where_allowed() {
         Credentials::Anonymous => Ok(framegate_adaptor_api::Welcome {
             connection: framegate_broker::ConnectionId(1),
             user: Name::from_static("anonymous"),
+            account: 0,
             vhost: Name::from_static("/"),
         }),
         _ => Err(LoginError::Refused),

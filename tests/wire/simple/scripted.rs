@@ -222,6 +222,7 @@ fn a_second_login_explains_that_its_vhost_may_be_on_another_shard() {
         Ok(Welcome {
             connection: ConnectionId(1),
             user: Name::from_static("ann"),
+            account: 0,
             vhost: Name::from_static("/"),
         })
     });

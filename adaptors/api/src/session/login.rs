@@ -171,6 +171,8 @@ pub struct Welcome {
     pub connection: ConnectionId,
     /// The user.
     pub user: Name,
+    /// Tells apart users and tokens that have the same name.
+    pub account: u64,
     /// The opened vhost.
     pub vhost: Name,
 }

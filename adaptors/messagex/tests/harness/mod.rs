@@ -118,6 +118,7 @@ impl Peer {
         self.login(Ok(Welcome {
             connection: ConnectionId(7),
             user: Name::from_static("guest"),
+            account: 0,
             vhost: Name::from_static("/"),
         }));
     }

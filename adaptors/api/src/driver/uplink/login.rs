@@ -202,7 +202,12 @@ impl<P: Port> Uplink<P> {
             }
             self.registration.set_broker_connection(connection.id());
             let user = principal.name().clone();
-            let welcome = Welcome { connection: connection.id(), user, vhost: vhost.clone() };
+            let welcome = Welcome {
+                connection: connection.id(),
+                user,
+                account: principal.account(),
+                vhost: vhost.clone(),
+            };
             self.current = Some(Authenticated { connection, effects: effects.fuse(), principal, vhost });
             self.register_stopper();
             Ok((welcome, keeps_access))

@@ -1,17 +1,11 @@
-//! Deduplication keys, which the broker remembers for a limited time.
-//!
-//! Each is a SHA-256 hash over length-prefixed parts, truncated to 16 bytes for the key and 8 bytes for the
-//! content.
+//! The deduplication keys of events.
 //!
 //! An event is identified by its `source` and `id`, so publishers with the same `source` share their ids. The
 //! source `/clients/~` stands for the user's own, `/clients/USER`. Each user has its own idempotency keys.
-//!
-//! Keys are kept separately for each topic, durable queue, or exchange and routing key. Deleting the destination
-//! forgets them.
 
+use framegate_adaptor_api::internal::{DedupTarget, content_hash, dedup_key};
 use framegate_broker::Dedup;
 use framegate_frame::names::{ID, SOURCE};
-use sha2::{Digest, Sha256};
 
 use super::Target;
 use crate::event::Event;
@@ -23,7 +17,7 @@ const PER_ATTEMPT: [&str; 2] = ["traceparent", "tracestate"];
 pub(crate) fn for_event(vhost: &str, target: &Target, event: &Event) -> Dedup {
     let source = event.get(SOURCE).unwrap_or_default();
     let id = event.get(ID).unwrap_or_default();
-    Dedup { key: key(&[vhost], target, &[source, id]), content: content(event) }
+    Dedup { key: key(&[vhost], target, [source, id]), content: content(event) }
 }
 
 /// Identifies an event without an id by its source, which names the user, the user's account id and the
@@ -37,46 +31,27 @@ pub(crate) fn for_idempotency_key(
 ) -> Dedup {
     let source = event.get(SOURCE).unwrap_or_default();
     Dedup {
-        key: key(&["idempotency-key", vhost], target, &[source, &account.to_string(), idempotency_key]),
+        key: key(&["idempotency-key", vhost], target, [source, &account.to_string(), idempotency_key]),
         content: content(event),
     }
 }
 
-fn key(scope: &[&str], target: &Target, identity: &[&str]) -> [u8; 16] {
-    // A topic name is never empty, so the three forms cannot collide.
-    let target: &[&str] = match target {
-        Target::Topic(topic) => &[topic.as_str()],
-        Target::Queue(queue) => &["", "", queue.as_str()],
-        Target::Exchange { name, key } => &["", name.as_str(), key.as_str()],
+fn key<const N: usize>(scope: &[&str], target: &Target, identity: [&str; N]) -> [u8; 16] {
+    let target = match target {
+        Target::Topic(topic) => DedupTarget::Topic(topic),
+        Target::Queue(queue) => DedupTarget::Queue(queue),
+        Target::Exchange { name, key } => DedupTarget::Exchange(name, key),
     };
-    let mut hash = Sha256::new();
-    for part in scope.iter().chain(target).chain(identity) {
-        add(&mut hash, part.as_bytes());
-    }
-    truncate(&hash.finalize())
+    dedup_key(scope, target, &identity.map(str::as_bytes))
 }
 
 fn content(event: &Event) -> u64 {
-    let mut pairs: Vec<(&str, &str)> =
-        event.attributes.iter().map(|attribute| (attribute.name, attribute.value)).collect();
-    pairs.retain(|(name, _)| !PER_ATTEMPT.contains(name));
+    let mut pairs: Vec<[&str; 2]> =
+        event.attributes.iter().map(|attribute| [attribute.name, attribute.value]).collect();
+    pairs.retain(|[name, _]| !PER_ATTEMPT.contains(name));
     pairs.sort_unstable();
-    let mut hash = Sha256::new();
-    for (name, value) in pairs {
-        add(&mut hash, name.as_bytes());
-        add(&mut hash, value.as_bytes());
-    }
-    add(&mut hash, event.data.bytes());
-    u64::from_be_bytes(truncate(&hash.finalize()))
-}
-
-fn add(hash: &mut Sha256, part: &[u8]) {
-    hash.update((part.len() as u64).to_be_bytes());
-    hash.update(part);
-}
-
-fn truncate<const N: usize>(hash: &[u8]) -> [u8; N] {
-    hash.first_chunk().copied().expect("a SHA-256 hash has 32 bytes")
+    let data: &[u8] = event.data.bytes();
+    content_hash(pairs.into_iter().flatten().map(str::as_bytes).chain([data]))
 }
 
 #[cfg(test)]
@@ -107,7 +82,12 @@ mod tests {
     }
 
     #[test]
-    fn part_boundaries_affect_the_key() {
-        assert_ne!(key(&["a"], &topic("bc"), &[]), key(&["ab"], &topic("c"), &[]));
+    fn stored_keys_keep_their_bytes() {
+        let by_id = for_event("/", &topic("t"), &event(""));
+        assert_eq!(u128::from_be_bytes(by_id.key), 0x88aa_a428_b691_9818_d596_e354_6e73_3ff6);
+        assert_eq!(by_id.content, 0xd3e8_4a6e_dd1c_700a);
+        let queue = Target::Queue(framegate_broker::Name::from_static("q"));
+        let by_key = for_idempotency_key("/", 7, &queue, "k", &event(""));
+        assert_eq!(u128::from_be_bytes(by_key.key), 0xad5b_0a3f_2ac6_2614_b14f_6e83_8974_0373);
     }
 }

@@ -63,6 +63,7 @@ impl Harness {
         let welcome = Welcome {
             connection: ConnectionId(9),
             user: Name::from_static(user),
+            account: 0,
             vhost: Name::from_static("/"),
         };
         self.session.logged_in(Ok(welcome), &mut self.out).unwrap();
