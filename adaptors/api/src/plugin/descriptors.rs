@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::protocol::Protocol;
+use super::protocol::{CheckListener, Protocol};
 use super::registry::{DefaultListener, Mount, OpenWebSocket, Serve};
 use crate::http::client::HttpContext;
 use crate::http::cors::check_origin;
@@ -22,12 +22,24 @@ impl Protocol {
     /// # Errors
     /// Names the key, its value and the allowed values.
     pub fn validate(&self, section: &Value) -> Result<(), String> {
+        if let Some(check) = self.check_listener {
+            // Only the server knows the kind of each listener, so any kind will do here.
+            let fits = |table| self.mounts.iter().any(|mount| check(mount.name, table).is_ok());
+            let misfit = section.as_object().into_iter().flatten().find(|(_, table)| !fits(table));
+            return misfit.map_or(Ok(()), |(name, _)| Err(format!("{name}: not the settings of a listener")));
+        }
         let Some((origins, own_keys)) = self.split_server_keys(section) else { return (self.check)(section) };
         let not_a_list = || format!("{CORS_ORIGINS} = {origins}: expected a list of strings");
         for origin in origins.as_array().ok_or_else(not_a_list)? {
             check_origin(origin.as_str().ok_or_else(not_a_list)?)?;
         }
         (self.check)(&own_keys)
+    }
+
+    /// Returns the function of [`listener_settings`](Self::listener_settings), if each listener has its own settings.
+    #[must_use]
+    pub fn listener_check(&self) -> Option<CheckListener> {
+        self.check_listener
     }
 
     /// Returns the settings for [`SessionContext`], which lack the keys that only the server knows.

@@ -21,6 +21,7 @@ use crate::payload::Converter;
 use crate::sharding::VhostRoutes;
 
 pub(super) type ReadRetention = fn(&Value) -> Vec<(&'static str, u64)>;
+pub(super) type CheckListener = fn(&str, &Value) -> Result<(), String>;
 type Render = fn(&dyn FrameAdaptor, &Converter, Egress<'_>) -> Result<Preview, AdaptError>;
 type SelectVhost = for<'a> fn(&'a Value, &str) -> Option<&'a str>;
 
@@ -66,6 +67,7 @@ pub struct Protocol {
     /// The package that declared it with `submit_bundled!`.
     pub(super) package: Option<&'static str>,
     pub(super) check: fn(&Value) -> Result<(), String>,
+    pub(super) check_listener: Option<CheckListener>,
     /// The one that was added last comes first.
     pub(super) adaptors: [Option<Adaptor>; 2],
     pub(super) readable: &'static [ReadablePlugin],
@@ -96,6 +98,7 @@ impl Protocol {
             mounts,
             package: None,
             check: check_no_keys,
+            check_listener: None,
             adaptors: [None; 2],
             readable: &[],
             counters: None,
@@ -118,6 +121,15 @@ impl Protocol {
     /// An error should name the key, its value and the allowed values.
     pub const fn check(self, check: fn(&Value) -> Result<(), String>) -> Self {
         Self { check, ..self }
+    }
+
+    /// Gives each listener settings of its own, in `[protocols.NAME.LISTENER]`. Its sessions and routes receive that table instead
+    /// of the whole section.
+    ///
+    /// `check` replaces [`check`](Self::check), and runs at startup for each listener that is on. It takes the listener's kind, which
+    /// is the name of a mount, and its table, which is `Null` if it is absent.
+    pub const fn listener_settings(self, check: fn(&str, &Value) -> Result<(), String>) -> Self {
+        Self { check_listener: Some(check), ..self }
     }
 
     /// Adds the [`FrameAdaptor`] that converts the protocol's messages. It has the protocol's name, and `build` runs once

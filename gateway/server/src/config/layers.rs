@@ -240,18 +240,29 @@ fn env_path(name: &str, table: &Table) -> Option<Vec<String>> {
     if path[0] == "listeners" || path[0] == "protocols" {
         path[1] = path[1].replace('_', "-");
     }
-    if path[0] == "engines" && path.len() > 1 {
-        // A variable cannot spell the capitals and hyphens of a name in the file.
-        let mut names = table.get("engines").and_then(Value::as_table).into_iter().flat_map(Table::keys);
-        if let Some(name) = names.find(|name| name.to_ascii_lowercase().replace('-', "_") == path[1]) {
-            path[1].clone_from(name);
+    // A variable cannot spell the capitals and hyphens of a name in the file.
+    let in_file = |section: &str, word: &str| {
+        let mut names = table.get(section).and_then(Value::as_table).into_iter().flat_map(Table::keys);
+        names.find(|name| name.to_ascii_lowercase().replace('-', "_") == word).cloned()
+    };
+    match path.as_mut_slice() {
+        [section, name, ..] if section == "engines" => {
+            *name = in_file("engines", name).unwrap_or_else(|| name.clone());
         }
+        [section, protocol, name, _, ..] if section == "protocols" && has_listener_settings(protocol) => {
+            *name = in_file("listeners", name).unwrap_or_else(|| name.replace('_', "-"));
+        }
+        _ => {}
     }
     if is_client_option(&path) {
         let option = path.split_off(3).join(".");
         path.push(option);
     }
     Some(path)
+}
+
+fn has_listener_settings(protocol: &str) -> bool {
+    framegate_adaptor_api::Protocol::find(protocol).is_some_and(|plugin| plugin.listener_check().is_some())
 }
 
 fn is_client_option(path: &[String]) -> bool {

@@ -53,7 +53,7 @@ pub(crate) fn build_routes(
     let mut direct = Vec::new();
     let mut paths = MountedPaths::default();
     for HttpMount { protocol, mount } in plan.mounts() {
-        let context = HttpContext { settings: node.settings(protocol), ..context_of(protocol) };
+        let context = HttpContext { settings: node.settings(protocol, plan.name), ..context_of(protocol) };
         direct.extend(VhostRoutes::find(mount.name).and_then(|routes| routes.build_direct(&context)));
         let routes = match mount.serve {
             Serve::Http(routes) | Serve::Site(routes) if has_vhost => Some(routes(&context)),
@@ -123,7 +123,7 @@ pub(crate) fn build_mirror_routes(
     let mut router = Router::new();
     let mut direct = Vec::new();
     for HttpMount { protocol, mount } in plan.mounts() {
-        let context = HttpContext { settings: node.settings(protocol), ..context.clone() };
+        let context = HttpContext { settings: node.settings(protocol, plan.name), ..context.clone() };
         let routes = if matches!(mount.serve, Serve::WebSocket { .. }) {
             let authenticator = Arc::new(CurrentUsers::new(node));
             websocket_router(mount, &HttpContext { authenticator, ..context }, stats.driver())
@@ -186,7 +186,8 @@ pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
 /// Returns the middleware of the routes that need no shard, which is the policy alone.
 pub(super) fn node_middleware(node: &Node, listener: &Listener) -> Middleware {
     let mounts = listener.plan.mounts().iter();
-    let protocols: Vec<_> = mounts.map(|mount| (mount.protocol, node.settings(mount.protocol))).collect();
+    let protocols: Vec<_> =
+        mounts.map(|mount| (mount.protocol, node.settings(mount.protocol, listener.plan.name))).collect();
     let policy = node.policy.for_listener(&protocols, listener);
     Middleware { fence: None, policy: Arc::new(policy), limits: None }
 }

@@ -53,7 +53,7 @@ impl StreamDispatcher {
             adaptors: node.adaptors.clone(),
             state: node.state.clone(),
             budget: node.budget.clone(),
-            settings: node.session_settings(protocol),
+            settings: node.session_settings(protocol, listener.plan.name),
             message_bytes_max: config.limits.message_bytes_max,
         };
         let selects_vhost = config.shards > 1 && open(&context).may_select_vhost();

@@ -9,6 +9,7 @@ mod failure_log;
 mod limiter;
 mod plan;
 mod proxy;
+mod settings;
 mod socket;
 mod start;
 mod stats;

@@ -383,11 +383,13 @@ fn check_names(
             let detail = format!("unknown protocol; expected one of {}", names.join(", "));
             return Err(origins.error(&key, masked_section(&key, settings, &detail), detail));
         };
-        plugin.validate(settings).map_err(|message| {
-            origins.section_error(&key, masked_section(&key, settings, &message), message)
-        })?;
+        if plugin.listener_check().is_none() {
+            plugin.validate(settings).map_err(|message| {
+                origins.section_error(&key, masked_section(&key, settings, &message), message)
+            })?;
+        }
     }
-    Ok(())
+    protocols.iter().try_for_each(|plugin| super::settings::check(plugin, config, origins))
 }
 
 #[cfg(test)]

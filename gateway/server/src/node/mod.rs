@@ -136,9 +136,9 @@ impl Node {
         Arc::unwrap_or_clone(self.state.get())
     }
 
-    /// Returns a protocol's settings without the keys that only the server knows.
-    pub(crate) fn session_settings(&self, protocol: &str) -> Arc<serde_json::Value> {
-        let section = self.settings(protocol);
+    /// Returns a listener's settings without the keys that only the server knows.
+    pub(crate) fn session_settings(&self, protocol: &str, listener: &str) -> Arc<serde_json::Value> {
+        let section = self.settings(protocol, listener);
         let plugin = framegate_adaptor_api::Protocol::find(protocol);
         plugin.map(|plugin| plugin.session_settings(&section)).unwrap_or(section)
     }
@@ -148,9 +148,13 @@ impl Node {
         self.config.auth.allow_anonymous || !self.users.has_credentials()
     }
 
-    /// Returns a protocol's configuration section, or `Null` if it has none.
-    pub(crate) fn settings(&self, protocol: &str) -> Arc<serde_json::Value> {
-        self.settings.get(protocol).cloned().unwrap_or_default()
+    /// Returns a protocol's configuration section, or the listener's table in it if each has one. It is `Null` if absent.
+    pub(crate) fn settings(&self, protocol: &str, listener: &str) -> Arc<serde_json::Value> {
+        let section = self.settings.get(protocol).cloned().unwrap_or_default();
+        match framegate_adaptor_api::Protocol::find(protocol).and_then(|plugin| plugin.listener_check()) {
+            Some(_) => Arc::new(section[listener].clone()),
+            None => section,
+        }
     }
 
     /// Returns the signal at which a tunnel to the owner of a shard stops forwarding input.

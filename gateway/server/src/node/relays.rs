@@ -37,7 +37,8 @@ pub(super) fn dialer(node: &Arc<Node>) -> Dialer {
 /// Lets the bridges of a shard connect to their remote brokers.
 pub(super) fn start_bridges(node: &Node, routes: &Routes, template: &HttpContext) {
     let Some((plugin, start)) = BrokerHooks::collect().bridges else { return };
-    let context = HttpContext { settings: node.session_settings(plugin.protocol), ..template.clone() };
+    let context =
+        HttpContext { settings: node.session_settings(plugin.protocol, LISTENER), ..template.clone() };
     routes.set_bridge_runner(start(&context));
 }
 
@@ -90,7 +91,7 @@ pub(crate) async fn serve(node: &Node, shard: &LocalShard, stream: Box<dyn Io>) 
         adaptors: shared.adaptors,
         state: shared.state,
         budget: shared.budget,
-        settings: node.session_settings(protocol.name),
+        settings: node.session_settings(protocol.name, LISTENER),
         message_bytes_max: shared.message_bytes_max,
     };
     let session = open(&context);

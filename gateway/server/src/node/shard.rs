@@ -314,7 +314,7 @@ fn start_services(
                 Service::Http(build_routes(node, listener, &context, has_vhost, fence)?)
             }
             ListenerKind::Stream { protocol, open } => {
-                let context = HttpContext { settings: node.session_settings(protocol), ..context };
+                let context = HttpContext { settings: node.session_settings(protocol, plan.name), ..context };
                 if has_vhost {
                     start_task(protocol, &context);
                 }
