@@ -33,7 +33,7 @@ pub use crate::plugin::table::{
 };
 pub use crate::remote::{BrokerUrl, RemoteServer};
 pub use crate::session::login_client::LoginClient;
-pub use crate::simple::constructors::{open_simple, open_simple_websocket, simple_adaptor};
+pub use crate::simple::constructors::{open_simple, open_simple_udp, open_simple_websocket, simple_adaptor};
 pub use crate::text::{BYTE_ORDER_MARK, decode_text, read_text, strip_byte_order_mark};
 pub use crate::webhook::client::http_client_with_tls;
 

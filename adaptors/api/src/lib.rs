@@ -42,7 +42,7 @@
 //!
 //! # Protocols that need more
 //!
-//! For timers, transactions or exchanges, a plugin has these parts, none of which performs I/O:
+//! For pulls, exchanges or stored state, a plugin has these parts, none of which performs I/O:
 //!
 //! 1. A [`Session`] is the state machine of a connection. It writes output and broker requests to an
 //!    [`Outbound`]. The server handles sockets, batching, backpressure and timeouts.

@@ -4,7 +4,7 @@
 pub use crate::register_protocol;
 pub use crate::session::{Credentials, MessageFormat};
 pub use crate::simple::{
-    Command, Commands, Event, Input, Message, Opening, Output, ParseError, SimpleProtocol,
+    Command, Commands, Event, Input, Message, Opening, Output, ParseError, SimpleProtocol, Transport,
 };
 
 // For a `Session` and its adaptor.

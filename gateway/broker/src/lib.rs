@@ -41,7 +41,8 @@ pub mod internal {
     pub use crate::types::group::DeliveryOrder;
     pub use crate::types::history::{EventRemoval, RemovalWatcher};
     pub use crate::types::job_report::JobReport;
-    pub use crate::types::problem::{Losses, Place, Problem, Reason};
+    pub use crate::types::problem::{BadInput, Losses, Place, Problem, Reason};
+    pub use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
     pub use crate::types::targets::KeptRoute;
 }
 mod invariant;

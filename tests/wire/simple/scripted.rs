@@ -59,11 +59,13 @@ fn a_client_has_ten_seconds_to_log_in_unless_it_needs_no_login() {
 
 #[test]
 fn reading_pauses_at_the_limit_of_unanswered_commands() {
-    let mut script = lines(true);
-    script.feed(&b"PUB a 1\n".repeat(1030));
-    assert_eq!(script.take_requests().len(), 1024);
-    script.effect(Effect::Reply(RequestId(1), Ok(Reply::Done)));
-    assert_eq!(script.take_requests().len(), 1);
+    for (packet_bytes, limit) in [(512, 8192), (513, 1024)] {
+        let mut script = lines(true);
+        script.feed(format!("PUB a {}\n", "x".repeat(packet_bytes - 7)).repeat(limit + 6).as_bytes());
+        assert_eq!(script.take_requests().len(), limit);
+        script.effect(Effect::Reply(RequestId(1), Ok(Reply::Done)));
+        assert_eq!(script.take_requests().len(), 1);
+    }
 }
 
 #[test]

@@ -176,6 +176,7 @@ impl Channel {
             ttl_ms: inbound.ttl_ms,
             delay_ms: inbound.delay_ms,
             delay_by_exchange: true,
+            refuse_ignored: false,
             dedup: None,
             publisher: body.publisher,
             routed: None,

@@ -466,6 +466,7 @@ where
         for error in self.out.take_errors() {
             self.uplink.registration.log_error(&error);
         }
+        self.uplink.report_bad_inputs(&mut self.out);
         for consumer in self.out.unsubscribe.drain(..) {
             if !self.feeds.end(consumer) {
                 self.out.subscribe.retain(|(starting, _)| *starting != consumer);

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::feed::StartFilter;
+use framegate_broker::internal::BadInput;
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionCommand, ConnectionId, Cursor, Effect, Eviction, FeedItem,
     Name, PresenceWatcher, Principal, PublishCheck, Request, RequestId, Role, SlowConsumerPolicy, StoreBatch,
@@ -53,6 +54,8 @@ pub(super) trait Port: Send {
     ) -> BoxFuture<'static, Result<Self::Feed, BrokerError>>;
 
     fn report_failed_login(&self, _vhost: &Name, _label: &str, _user: &str, _error: &LoginError) {}
+
+    fn report_bad_input(&self, _vhost: &Name, _label: &str, _user: &str, _input: &BadInput) {}
 
     fn storage_failure(&self) -> Option<CloseNotice> {
         None
@@ -208,6 +211,10 @@ impl Port for BrokerPort {
 
     fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, error: &LoginError) {
         self.broker.report_failed_login(vhost, label, user, &error.to_string());
+    }
+
+    fn report_bad_input(&self, vhost: &Name, label: &str, user: &str, input: &BadInput) {
+        self.broker.report_bad_input(vhost, label, user, input);
     }
 
     fn storage_failure(&self) -> Option<CloseNotice> {

@@ -30,7 +30,7 @@ use super::read_batching::ReadBatching;
 use super::replies::PendingReplies;
 use super::store_queue::StoreQueue;
 use crate::connections::{LoginStage, Registration};
-use crate::session::{Login, LoginError, Welcome};
+use crate::session::{Login, LoginError, Outbound, Welcome};
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -368,6 +368,14 @@ impl<P: Port> Uplink<P> {
             current.connection.send(command);
         } else if let Some(FailedLogin { vhost, user, error }) = self.failed_login.as_deref() {
             self.port.report_failed_login(vhost, &self.label, user, error);
+        }
+    }
+
+    pub(super) fn report_bad_inputs(&self, out: &mut Outbound) {
+        for input in out.take_bad_inputs() {
+            let (user, vhost) =
+                self.principal().map_or(("", &self.vhost), |(user, vhost)| (user.name().as_str(), vhost));
+            self.port.report_bad_input(vhost, &self.label, user, &input);
         }
     }
 

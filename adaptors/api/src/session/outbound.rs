@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use framegate_broker::feed::StartFilter;
+use framegate_broker::internal::{BadInput, Reason};
 use framegate_broker::{
     BrokerError, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, RequestId, Settle,
     SlowConsumerPolicy, StoreRequest, Subscribe, UserPage,
@@ -60,6 +61,7 @@ impl Close {
 struct Extras {
     formats: PacketFormats,
     errors: Vec<String>,
+    bad_inputs: Vec<BadInput>,
     presence_requests: Vec<ConsumerId>,
     paused_feeds: Vec<ConsumerId>,
     start_filters: Vec<(ConsumerId, StartFilter)>,
@@ -75,6 +77,7 @@ impl Extras {
         let Self {
             formats,
             errors,
+            bad_inputs,
             presence_requests,
             paused_feeds,
             start_filters,
@@ -85,6 +88,7 @@ impl Extras {
         } = self;
         formats.is_empty()
             && errors.is_empty()
+            && bad_inputs.is_empty()
             && presence_requests.is_empty()
             && paused_feeds.is_empty()
             && start_filters.is_empty()
@@ -207,6 +211,22 @@ impl Outbound {
         if errors.len() < ERRORS_MAX {
             errors.push(truncate(&error.to_string(), ERROR_BYTES_MAX).to_owned());
         }
+    }
+
+    /// Lists a packet that the session has refused among the recent problems, also before a login.
+    pub(crate) fn report_bad_input(&mut self, reason: Reason, detail: &str) {
+        let inputs = &mut self.extras.get_or_insert_default().bad_inputs;
+        match inputs.iter_mut().find(|input| input.reason == reason) {
+            Some(input) => {
+                input.count += 1;
+                detail.clone_into(&mut input.detail);
+            }
+            None => inputs.push(BadInput { reason, detail: detail.to_owned(), count: 1 }),
+        }
+    }
+
+    pub(crate) fn take_bad_inputs(&mut self) -> Vec<BadInput> {
+        self.extras.as_mut().map(|extras| std::mem::take(&mut extras.bad_inputs)).unwrap_or_default()
     }
 
     /// Adds a request.

@@ -6,19 +6,30 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use framegate_broker::Name;
 
-use super::command::{Action, COMMANDS_MAX, Packet, Pushed};
+use super::action::Action;
+use super::commands::{COMMANDS_MAX, Packet, Pushed};
 use super::event::Failure;
 use super::input::{FIELD_BYTES_MAX, Shortfall};
+use super::timers::Timers;
 use super::{Commands, Event, Input, Message, Opening, Output, ParseError, SimpleProtocol};
 use crate::payload::{Accept, Converter};
 use crate::plugin::registry::Adaptors;
 use crate::session::MessageFormat;
-use crate::{Egress, FrameAdaptor, Outbound, metadata};
+use crate::{Egress, FrameAdaptor, Outbound, close_code, metadata};
+
+/// A call in which a protocol can push commands without input.
+#[derive(Clone, Copy)]
+pub(super) enum Callback<'a> {
+    Open(&'a Opening),
+    Timer(&'static str),
+    Close(&'a str),
+}
 
 /// A [`SimpleProtocol`] that keeps the contexts of its unanswered commands.
 pub(super) trait Protocol: Send {
-    fn open(&mut self, opening: &Opening, packet: Packet<'_>) -> Result<(), ParseError>;
+    fn call(&mut self, callback: Callback<'_>, packet: Packet<'_>) -> Result<(), ParseError>;
     fn parse(&mut self, input: &mut Input<'_>, packet: Packet<'_>) -> Result<(), ParseError>;
     /// Drops the contexts of the latest `count` commands.
     fn discard(&mut self, count: usize);
@@ -40,8 +51,14 @@ impl<P: SimpleProtocol> Default for Typed<P> {
 }
 
 impl<P: SimpleProtocol> Protocol for Typed<P> {
-    fn open(&mut self, opening: &Opening, packet: Packet<'_>) -> Result<(), ParseError> {
-        self.protocol.on_open(opening, &mut Commands { packet, contexts: &mut self.contexts })
+    fn call(&mut self, callback: Callback<'_>, packet: Packet<'_>) -> Result<(), ParseError> {
+        let commands = &mut Commands { packet, contexts: &mut self.contexts };
+        match callback {
+            Callback::Open(opening) => self.protocol.on_open(opening, commands)?,
+            Callback::Timer(name) => self.protocol.on_timer(name, commands),
+            Callback::Close(reason) => self.protocol.on_close(reason, commands),
+        }
+        Ok(())
     }
 
     fn parse(&mut self, input: &mut Input<'_>, packet: Packet<'_>) -> Result<(), ParseError> {
@@ -67,16 +84,31 @@ impl<P: SimpleProtocol> Protocol for Typed<P> {
     }
 }
 
-/// A protocol with its adaptor.
+/// A protocol with its adaptor, and the state that its calls read or change.
 pub(super) struct Codec {
     protocol: Box<dyn Protocol>,
     adaptor: Arc<dyn FrameAdaptor>,
     converter: Converter,
+    pub(super) timers: Timers,
+    pub(super) reply_address: Option<Name>,
+    /// Whether the last event has been written, or is being written.
+    pub(super) is_closed: bool,
 }
 
 impl Codec {
     pub(super) fn new(name: &'static str, protocol: Box<dyn Protocol>, adaptors: &Adaptors) -> Self {
-        Self { protocol, adaptor: adaptors.resolve(name), converter: adaptors.converter().clone() }
+        Self {
+            protocol,
+            adaptor: adaptors.resolve(name),
+            converter: adaptors.converter().clone(),
+            timers: Timers::default(),
+            reply_address: None,
+            is_closed: false,
+        }
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        self.adaptor.name()
     }
 
     pub(super) fn message_format(&self) -> MessageFormat {
@@ -87,27 +119,36 @@ impl Codec {
         self.protocol.reads_whole_messages()
     }
 
-    /// Returns the actions with which a connection starts.
-    pub(super) fn open(&mut self, opening: &Opening) -> VecDeque<Action> {
-        let mut actions = VecDeque::new();
+    /// Runs a callback. Its commands are added to `actions` only if it succeeds.
+    pub(super) fn call(
+        &mut self,
+        callback: Callback<'_>,
+        actions: &mut VecDeque<Action>,
+    ) -> Result<(), Failure> {
         let mut pushed = Pushed::default();
-        let packet = Packet { adaptor: &*self.adaptor, actions: &mut actions, pushed: &mut pushed };
-        let reason = match self.protocol.open(opening, packet) {
-            Ok(()) if pushed.commands <= COMMANDS_MAX => return actions,
-            Ok(()) => format!("a connection starts with more than {COMMANDS_MAX} commands"),
+        let earlier = actions.len();
+        let reply_address = self.reply_address.as_deref();
+        let packet = Packet { adaptor: &*self.adaptor, reply_address, actions, pushed: &mut pushed };
+        let reason = match self.protocol.call(callback, packet) {
+            Ok(()) if pushed.commands <= COMMANDS_MAX => {
+                self.timers.apply(&pushed.timers);
+                return Ok(());
+            }
+            Ok(()) => format!("the protocol pushed more than {COMMANDS_MAX} commands at once"),
             Err(error) => error.0,
         };
-        VecDeque::from([Action::Abort(Failure::new("protocol_error", reason))])
+        self.discard(actions, earlier);
+        Err(Failure::new("protocol_error", reason))
     }
 
     /// Parses one packet. Its commands are added to `actions` only if it is valid.
-    pub(super) fn parse(&mut self, mut input: Input<'_>, actions: &mut VecDeque<Action>) -> Parsed {
+    pub(super) fn parse(&mut self, input: &mut Input<'_>, actions: &mut VecDeque<Action>) -> Parsed {
         let mut pushed = Pushed::default();
         let earlier = actions.len();
-        let packet = Packet { adaptor: &*self.adaptor, actions, pushed: &mut pushed };
-        let result = self.protocol.parse(&mut input, packet);
-        let too_large =
-            |max| Parsed::Invalid(Failure::new("too_large", format_args!("a packet exceeds {max} bytes")));
+        let reply_address = self.reply_address.as_deref();
+        let packet = Packet { adaptor: &*self.adaptor, reply_address, actions, pushed: &mut pushed };
+        let result = self.protocol.parse(input, packet);
+        let too_large = |max| Parsed::Invalid(Failure::too_large(max));
         let invalid = |reason: &dyn Display| Parsed::Invalid(Failure::new("protocol_error", reason));
         let parsed = match (input.finish(), result) {
             (Err(Shortfall::Incomplete(need)), _) => Parsed::Incomplete { need },
@@ -118,19 +159,46 @@ impl Codec {
                 invalid(&format_args!("a packet has more than {COMMANDS_MAX} commands"))
             }
             (Ok(len), _) if len > FIELD_BYTES_MAX && !pushed.has_message => too_large(FIELD_BYTES_MAX),
-            (Ok(len), _) => return Parsed::Packet { len, has_message: pushed.has_message },
+            (Ok(len), _) => {
+                self.timers.apply(&pushed.timers);
+                return Parsed::Packet { len, has_message: pushed.has_message };
+            }
         };
-        self.protocol.discard(actions.len() - earlier);
-        actions.truncate(earlier);
+        self.discard(actions, earlier);
         parsed
+    }
+
+    fn discard(&mut self, actions: &mut VecDeque<Action>, kept: usize) {
+        self.protocol.discard(actions.len() - kept);
+        actions.truncate(kept);
     }
 
     /// Returns whether the protocol handled the event.
     pub(super) fn write(&mut self, event: Event<'_, ()>, out: &mut Outbound) -> bool {
-        write(&mut *self.protocol, event, None, out)
+        self.write_with_body(event, None, out).is_handled()
     }
 
-    /// Converts a message, and writes the event that `wrap` makes of it. Returns whether both succeeded.
+    fn write_with_body(&mut self, event: Event<'_, ()>, body: Option<&Bytes>, out: &mut Outbound) -> Written {
+        let before = out.len();
+        let mut output = Output { out, body, is_skipped: false, closes: false };
+        self.protocol.write(event, &mut output);
+        let Output { is_skipped, closes, .. } = output;
+        let len = out.len() - before;
+        if len > 0 {
+            out.end_packet();
+        }
+        if closes && !std::mem::replace(&mut self.is_closed, true) {
+            out.close(close_code::NORMAL, "");
+        }
+        match len {
+            0 if is_skipped || closes => Written::Skipped,
+            0 => Written::Nothing,
+            _ if out.len() > before => Written::Packet,
+            _ => Written::Refused { len },
+        }
+    }
+
+    /// Converts a message, and writes the event that `wrap` makes of it.
     pub(super) fn write_message(
         &mut self,
         stored: Egress<'_>,
@@ -138,13 +206,13 @@ impl Codec {
         group: Option<&str>,
         wrap: &dyn Fn(Message<'_>) -> Event<'_, ()>,
         out: &mut Outbound,
-    ) -> bool {
+    ) -> Written {
         let frame = &*self.converter.convert(stored.frame, Accept::Default);
         let body = match self.adaptor.encode(Egress { frame, ..stored }, &mut (), &mut BytesMut::new()) {
             Ok(body) => body,
             Err(error) => {
                 out.log_error(error);
-                return false;
+                return Written::Unconverted;
             }
         };
         // A routing key may hold any text, with which a publisher could forge packets of a text protocol.
@@ -153,7 +221,7 @@ impl Codec {
             key => Cow::Borrowed(key),
         };
         let message = Message { subscription, group, topic: &topic, body: &body, frame };
-        write(&mut *self.protocol, wrap(message), Some(&body), out)
+        self.write_with_body(wrap(message), Some(&body), out)
     }
 }
 
@@ -164,19 +232,23 @@ pub(super) enum Parsed {
     Invalid(Failure),
 }
 
-fn write(
-    protocol: &mut dyn Protocol,
-    event: Event<'_, ()>,
-    body: Option<&Bytes>,
-    out: &mut Outbound,
-) -> bool {
-    let before = out.len();
-    let mut output = Output { out, body, is_skipped: false };
-    protocol.write(event, &mut output);
-    let is_skipped = output.is_skipped;
-    let has_written = out.len() > before;
-    if has_written {
-        out.end_packet();
+/// What became of an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Written {
+    Packet,
+    /// The driver has removed the datagram, because it is too large or its peer has sent too little.
+    Refused {
+        len: usize,
+    },
+    /// The protocol has handled it without output.
+    Skipped,
+    Nothing,
+    /// The protocol has not seen it, because its message could not be converted.
+    Unconverted,
+}
+
+impl Written {
+    pub(super) fn is_handled(self) -> bool {
+        !matches!(self, Self::Nothing | Self::Unconverted)
     }
-    has_written || is_skipped
 }

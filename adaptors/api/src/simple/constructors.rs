@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::SimpleProtocol;
 use super::adaptor::SimpleAdaptor;
 use super::codec::Typed;
 use super::session::SimpleSession;
+use super::{Opening, SimpleProtocol, Transport};
 use crate::FrameAdaptor;
 use crate::session::{Credentials, Session, SessionContext, WebSocketRequest};
 
@@ -16,7 +16,15 @@ pub fn open_simple<P: SimpleProtocol>(
     context: &SessionContext,
     credentials: Option<Credentials>,
 ) -> Box<dyn Session> {
-    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, Vec::new())
+    let opening = Opening::new(context, Transport::Tcp, Vec::new());
+    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, opening)
+}
+
+/// Creates the session of a UDP peer. It needs [`Session::message_arrived`] for each datagram.
+#[must_use]
+pub fn open_simple_udp<P: SimpleProtocol>(name: &'static str, context: &SessionContext) -> Box<dyn Session> {
+    let opening = Opening::new(context, Transport::Udp, Vec::new());
+    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, None, opening)
 }
 
 /// Creates the session of a WebSocket connection.
@@ -27,8 +35,8 @@ pub fn open_simple_websocket<P: SimpleProtocol>(
     request: &WebSocketRequest,
 ) -> Box<dyn Session> {
     let credentials = request.credentials.clone();
-    let query = request.query.clone();
-    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, query)
+    let opening = Opening::new(context, Transport::WebSocket, request.query.clone());
+    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials, opening)
 }
 
 /// Creates the adaptor of the protocol `name`.

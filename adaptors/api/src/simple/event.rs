@@ -42,7 +42,7 @@ pub enum Event<'a, C> {
         /// The value that was pushed with the command.
         context: C,
         /// One of `invalid`, `login_required`, `login_refused`, `forbidden`, `not_found`, `too_large`, `limit`,
-        /// `blocked`, `unavailable` and `failed`. A bad name, attribute or tag is `invalid`.
+        /// `blocked`, `unavailable`, `timeout` and `failed`. A bad name, attribute, option or tag is `invalid`.
         code: &'static str,
         /// The cause in words.
         reason: &'a str,
@@ -82,14 +82,38 @@ pub enum Event<'a, C> {
         queue: &'a str,
     },
     /// The server is closing the connection. This is the last event, and commands that are still unanswered
-    /// may or may not have taken effect. It does not follow the reply to `Close` or to a failed login.
+    /// may or may not have taken effect. It does not follow [`Output::close`], or the reply to `Close` or to a
+    /// failed login.
     #[non_exhaustive]
     Closing {
         /// The cause, such as `protocol_error`, `too_large`, `login_required`, `token_expired`, `lost`,
-        /// `slow_consumer` or `draining`.
+        /// `taken_over`, `slow_consumer` or `draining`.
         code: &'static str,
         /// The cause in words.
         reason: &'a str,
+    },
+    /// A [request](super::Command::request) has been answered. This takes the place of `Done`. If nothing is
+    /// written, the connection closes.
+    #[non_exhaustive]
+    Reply {
+        /// The value that was pushed with the command.
+        context: C,
+        /// The reply.
+        message: Message<'a>,
+    },
+    /// A message to the connection's [reply address](super::Command::with_reply_address), which needs no
+    /// acknowledgement. If nothing is written, it is listed as the problem `undeliverable`.
+    #[non_exhaustive]
+    Direct {
+        /// The message.
+        message: Message<'a>,
+    },
+    /// A [timer](super::Commands::timer) has fired. Writing nothing is fine.
+    /// [`on_timer`](super::SimpleProtocol::on_timer) follows.
+    #[non_exhaustive]
+    Timer {
+        /// The timer's name.
+        name: &'static str,
     },
 }
 
@@ -107,6 +131,9 @@ impl<'a> Event<'a, ()> {
             Self::Lost { pattern, cursor } => Event::Lost { pattern, cursor },
             Self::Cancelled { queue } => Event::Cancelled { queue },
             Self::Closing { code, reason } => Event::Closing { code, reason },
+            Self::Reply { message, .. } => Event::Reply { context: next()?, message },
+            Self::Direct { message } => Event::Direct { message },
+            Self::Timer { name } => Event::Timer { name },
         })
     }
 }
@@ -115,7 +142,7 @@ impl<'a> Event<'a, ()> {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Message<'a> {
-    /// The pattern of `Subscribe`, the queue of `Consume`, or the topic of `ConsumeGroup`.
+    /// The pattern of `Subscribe`, the queue of `Consume`, the topic of `ConsumeGroup`, or the reply address.
     pub subscription: &'a str,
     /// The group of `ConsumeGroup`.
     pub group: Option<&'a str>,
@@ -146,6 +173,7 @@ pub struct Output<'a> {
     pub(super) out: &'a mut Outbound,
     pub(super) body: Option<&'a Bytes>,
     pub(super) is_skipped: bool,
+    pub(super) closes: bool,
 }
 
 impl Output<'_> {
@@ -163,6 +191,12 @@ impl Output<'_> {
         self.is_skipped = true;
     }
 
+    /// Closes the connection once the output so far has been sent. No event follows, so commands that are still
+    /// unanswered may or may not take effect. To answer them first, push [`Command::Close`](super::Command::Close).
+    pub fn close(&mut self) {
+        self.closes = true;
+    }
+
     /// Appends formatted text. `write!` calls this.
     pub fn write_fmt(&mut self, text: fmt::Arguments<'_>) {
         // The buffer grows as needed.
@@ -171,7 +205,7 @@ impl Output<'_> {
 }
 
 /// The code and the reason of [`Event::Failed`] or [`Event::Closing`].
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Failure {
     pub(super) code: &'static str,
     pub(super) reason: String,
@@ -181,6 +215,10 @@ impl Failure {
     pub(super) fn new(code: &'static str, reason: impl Display) -> Self {
         Self { code, reason: truncate(&reason.to_string(), REASON_BYTES_MAX).replace(char::is_control, " ") }
     }
+
+    pub(super) fn too_large(bytes_max: usize) -> Self {
+        Self::new("too_large", format_args!("a packet exceeds {bytes_max} bytes"))
+    }
 }
 
 impl From<BrokerError> for Failure {
@@ -189,6 +227,7 @@ impl From<BrokerError> for Failure {
             BrokerError::Invalid { .. }
             | BrokerError::SchemaViolation { .. }
             | BrokerError::Reserved { .. }
+            | BrokerError::Conflict
             | BrokerError::UnknownDelivery => "invalid",
             BrokerError::Forbidden { .. } => "forbidden",
             BrokerError::NotFound { .. } => "not_found",

@@ -8,16 +8,43 @@ use serde_json::{Map, Value};
 
 use crate::session::SessionContext;
 
+/// What carries a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Transport {
+    /// A byte stream, with or without TLS.
+    Tcp,
+    /// WebSocket messages.
+    WebSocket,
+    /// The datagrams of one peer.
+    Udp,
+}
+
 /// A new connection, as [`SimpleProtocol::on_open`](super::SimpleProtocol::on_open) sees it.
 pub struct Opening {
     peer: SocketAddr,
+    listener: &'static str,
+    transport: Transport,
     settings: Arc<Value>,
     query: Vec<(String, String)>,
 }
 
 impl Opening {
-    pub(super) fn new(context: &SessionContext, query: Vec<(String, String)>) -> Self {
-        Self { peer: context.peer, settings: Arc::clone(&context.settings), query }
+    pub(super) fn new(context: &SessionContext, transport: Transport, query: Vec<(String, String)>) -> Self {
+        let settings = Arc::clone(&context.settings);
+        Self { peer: context.peer, listener: context.listener, transport, settings, query }
+    }
+
+    /// Returns the name of the listener.
+    #[must_use]
+    pub fn listener(&self) -> &'static str {
+        self.listener
+    }
+
+    /// Returns what carries the connection.
+    #[must_use]
+    pub fn transport(&self) -> Transport {
+        self.transport
     }
 
     /// Returns the client's address.

@@ -13,6 +13,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::history::EventRemoval;
 use crate::types::internal;
 use crate::types::name::Name;
+use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
 use crate::types::request::{Consume, Define, Fetch, Query, Reply, Request};
 
 fn is_visible(principal: &Principal, kind: Kind, name: &str, vhost: &str) -> bool {
@@ -172,9 +173,10 @@ fn check_stream_target(
 }
 
 fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
-    // Browser scopes allow no definition and no reply queue.
+    // Browser scopes allow no definition, and no reply queue that the client asks for.
     if let Some(service) = principal.without_browser_scopes()
         && matches!(request, Request::Define(_) | Request::DefineAnyDurability(_) | Request::Mailbox { .. })
+        && !matches!(request, Request::Mailbox { prefix: CONNECTION_REPLY_PREFIX, .. })
     {
         check(service, vhost, request)?;
     }

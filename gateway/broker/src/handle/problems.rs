@@ -6,12 +6,19 @@ use super::{Admin, Broker, PublishCheck};
 use crate::access::Principal;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::problem::{Losses, Place, Problem, Reason, Subject};
+use crate::types::problem::{BadInput, Culprit, Incident, Losses, Place, Problem, Reason, Subject};
 
 impl Broker {
     /// Records that a protocol has refused a request without asking the broker. Never blocks.
     pub fn report_refusal(&self, principal: &Principal, vhost: &Name, error: &BrokerError) {
         self.shared().report_refusal(principal, vhost, error, None);
+    }
+
+    /// Records packets that a protocol has refused. `user` is empty before a login. Never blocks.
+    pub fn report_bad_input(&self, vhost: &Name, label: &str, user: &str, input: &BadInput) {
+        let client = Culprit { user, label, client_id: "" };
+        let incident = Incident::new(vhost, input.reason, Place::Vhost, "");
+        self.shared().report(&Incident { client, detail: &input.detail, count: input.count, ..incident });
     }
 }
 

@@ -261,6 +261,9 @@ pub(super) fn waits_when_blocked(request: &Request) -> bool {
 pub(super) fn reject_blocked(task: &mut Task, hold: BlockedReason) {
     let refused = match task {
         Task::Publish(routed) => routed.publish.refuse_held,
+        Task::Atomic(tasks) => {
+            tasks.iter().any(|task| matches!(task, Task::Publish(routed) if routed.publish.refuse_held))
+        }
         Task::Job(request, ..) => {
             matches!(**request, JobRequest::Push(_) | JobRequest::PushFlow(_) | JobRequest::Restore(_))
         }

@@ -26,6 +26,7 @@ use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::properties::QueueProperties;
+use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
 
 /// Applies topology changes and produces snapshots.
 #[derive(Debug)]
@@ -263,6 +264,7 @@ impl TopologyEditor {
     pub(crate) fn add_queue(&mut self, vhost: &str, name: Name, id: QueueId) {
         if let Some(tables) = self.edit(vhost) {
             tables.queue_names.insert(id, name.clone());
+            tables.connection_queues += usize::from(name.starts_with(CONNECTION_REPLY_PREFIX));
             tables.queues.insert(name, id);
         }
     }
@@ -276,6 +278,7 @@ impl TopologyEditor {
             && let Some(id) = tables.queues.remove(&**name)
         {
             tables.queue_names.remove(&id);
+            tables.connection_queues -= usize::from(name.starts_with(CONNECTION_REPLY_PREFIX));
         }
         removed
     }

@@ -15,6 +15,7 @@ use crate::types::request::BindingInfo;
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) exchanges: usize,
+    /// Without the reply addresses of devices.
     pub(crate) queues: usize,
     pub(crate) topics: usize,
     pub(crate) bindings: usize,
@@ -108,7 +109,7 @@ impl TopologyEditor {
         };
         Counts {
             exchanges: tables.exchanges.len(),
-            queues: tables.queues.len(),
+            queues: tables.queues.len().saturating_sub(tables.connection_queues),
             topics: tables.topics.len(),
             bindings: index.len(),
             watches: self.watches.count(vhost),

@@ -55,6 +55,8 @@ pub(super) struct Vhost {
     pub(super) exchanges: SharedMap<Name, Arc<Exchange>>,
     pub(super) queues: SharedMap<Name, QueueId>,
     pub(super) queue_names: SharedMap<QueueId, Name>,
+    /// The number of `queues` that are the reply addresses of devices.
+    pub(super) connection_queues: usize,
     /// The dead-letter exchanges of the queues that declare no dead-letter key.
     pub(super) forwarding_exchanges: SharedMap<QueueId, ForwardingExchange>,
     pub(super) topics: SharedMap<Name, TopicId>,

@@ -247,6 +247,17 @@ impl<'a> Incident<'a> {
     }
 }
 
+/// Packets of one client that its protocol has refused before they could become requests.
+#[derive(Debug, Clone)]
+pub struct BadInput {
+    /// Why they were refused.
+    pub reason: Reason,
+    /// What was wrong with the latest.
+    pub detail: String,
+    /// The number of packets.
+    pub count: u64,
+}
+
 /// The incidents with one reason, destination, key and user. The other texts are those of the latest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

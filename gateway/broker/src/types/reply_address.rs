@@ -25,9 +25,17 @@ use framegate_frame::names::{EMCORRELATIONID, REPLYTO};
 
 use crate::types::reserved_names::ReservedNames;
 
-/// Returns whether `name` starts with one of the [`ReservedNames::reply_prefixes`].
+/// Starts the name of the one reply queue that a protocol keeps for a device's connection.
+///
+/// The protocol asks for it, not the client, so browser scopes allow it. The limits on connections bound these queues,
+/// and those on queues do not count them: devices must not use up what services need.
+pub const CONNECTION_REPLY_PREFIX: &str = "framegate.reply.connection.";
+
+/// Returns whether `name` is that of a generated reply queue; see [`ReservedNames::reply_prefixes`].
 pub(crate) fn has_reply_prefix(name: &str) -> bool {
-    ReservedNames::all().any(|names| names.reply_prefixes.iter().any(|prefix| name.starts_with(prefix)))
+    name.starts_with(CONNECTION_REPLY_PREFIX)
+        || ReservedNames::all()
+            .any(|names| names.reply_prefixes.iter().any(|prefix| name.starts_with(prefix)))
 }
 
 /// Returns whether a message sent to `address` is a reply: it has a correlation id and requests no reply.

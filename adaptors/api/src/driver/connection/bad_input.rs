@@ -59,6 +59,7 @@ where
             _ => return,
         };
         self.session.input_refused(&CloseNotice::new(code, reason.to_end().reason), &mut self.out);
+        self.uplink.report_bad_inputs(&mut self.out);
     }
 
     /// If the first bytes show a common mistake, names it in `reason`, and replaces the session's error.

@@ -1,20 +1,22 @@
-//! Starts subscriptions and queue consumers, and tracks queue deliveries until they are settled.
+//! Starts subscriptions and queue consumers, writes their messages, and tracks deliveries until they are settled.
 
 use framegate_broker::feed::From as Start;
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Credit, Delivery, Lease, Name, Outcome, Position, QueueSpec, Request,
-    RequestId, Settle, Subscribe,
+    BrokerError, Consume, ConsumerId, Credit, Delivery, FeedItem, Lease, Name, Outcome, Position, QueueSpec,
+    Request, RequestId, Settle, Subscribe,
 };
 
 use super::{Answer, NO_COMMAND, SUBSCRIPTIONS_UNCHARGED, SimpleSession, Step, find};
 use crate::session::Held;
-use crate::simple::command::Source;
+use crate::simple::action::Source;
+use crate::simple::codec::Written;
 use crate::simple::event::{Event, Failure};
 use crate::simple::group::Join;
-use crate::{Egress, Outbound};
+use crate::{Egress, Outbound, SessionError, Welcome};
 
 /// The memory of a subscription, including the broker's share.
 const SUBSCRIPTION_BYTES: usize = 2048;
+const DATAGRAM_BYTES_MAX: usize = 65_507;
 
 impl SimpleSession {
     pub(super) fn subscribe(&mut self, pattern: Name, start: Start, out: &mut Outbound) -> Option<Answer> {
@@ -25,7 +27,7 @@ impl SimpleSession {
             });
         }
         // The broker would accept a pattern that can never deliver anything to this user.
-        if let (Some(principal), Some(vhost)) = (&self.principal, &self.vhost)
+        if let (Some(principal), Some(Welcome { vhost, .. })) = (&self.principal, &self.welcome)
             && let Err(error) = principal.check_patterns(std::slice::from_ref(&pattern), vhost)
         {
             out.report_refusal(&error);
@@ -74,7 +76,7 @@ impl SimpleSession {
         Ok(())
     }
 
-    fn next_consumer(&mut self) -> Result<ConsumerId, Failure> {
+    pub(super) fn next_consumer(&mut self) -> Result<ConsumerId, Failure> {
         let limit = BrokerError::Limit { what: "subscriptions in a connection's life", max: u32::MAX.into() };
         self.last_consumer = self.last_consumer.checked_add(1).ok_or(limit)?;
         Ok(ConsumerId(self.last_consumer))
@@ -86,18 +88,84 @@ impl SimpleSession {
             Position::Queue(seq) => self.unacked.push(delivery.consumer, seq),
             Position::Topic(..) => self.unacked.skip(),
         };
+        if !self.withheld.is_empty() {
+            return self.withheld.push(tag);
+        }
         let stored = Egress::from_delivery(delivery, &self.headers);
         let redelivered = delivery.redelivered;
-        if !self.codec.write_message(
+        match self.codec.write_message(
             stored,
             &source.name,
             source.group.as_deref(),
             &|message| Event::Delivery { message, tag, redelivered },
             out,
-        ) && let Ok(settle) = self.take_lease(tag, Outcome::Undeliverable)
-        {
+        ) {
+            Written::Packet | Written::Skipped => {}
+            Written::Refused { len } if len <= DATAGRAM_BYTES_MAX => self.withheld.push(tag),
+            _ => self.give_back(tag, Outcome::Undeliverable, out),
+        }
+    }
+
+    /// Has the withheld messages delivered again, now that their peer may be sent more.
+    pub(super) fn release_withheld(&mut self, out: &mut Outbound) {
+        for tag in std::mem::take(&mut self.withheld) {
+            self.give_back(tag, Outcome::Release, out);
+        }
+    }
+
+    fn give_back(&mut self, tag: u64, outcome: Outcome, out: &mut Outbound) {
+        if let Ok(settle) = self.take_lease(tag, outcome) {
             out.request(NO_COMMAND, Request::Settle(settle));
         }
+    }
+
+    pub(super) fn on_cancelled(
+        &mut self,
+        consumer: ConsumerId,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        self.unacked.forget(consumer);
+        let Some(Source { name: queue, .. }) = self.queues.remove(&consumer) else { return Ok(()) };
+        if self.codec.write(Event::Cancelled { queue: &queue }, out) {
+            return Ok(());
+        }
+        let reason = format!("the consumer of '{queue}' was cancelled");
+        Err(self.abort(Failure::new("cancelled", reason), out))
+    }
+
+    pub(super) fn write_item(
+        &mut self,
+        consumer: ConsumerId,
+        item: &FeedItem,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        let Some(pattern) = self.topics.get(&consumer).filter(|_| !self.codec.is_closed) else {
+            return Ok(());
+        };
+        let (cursor, cause) = match item {
+            FeedItem::Event(event) => {
+                let stored = Egress::from_event(event, &self.headers);
+                let cursor = event.cursor;
+                let written = self.codec.write_message(
+                    stored,
+                    pattern,
+                    None,
+                    &|message| Event::Message { message, cursor },
+                    out,
+                );
+                if written.is_handled() {
+                    return Ok(());
+                }
+                out.log_error(format_args!("cannot carry a message of topic '{}'", event.topic));
+                (cursor, "the protocol cannot carry one")
+            }
+            FeedItem::Lost { resumed_from, .. } => (*resumed_from, "they were removed before it read them"),
+        };
+        if self.codec.write(Event::Lost { pattern, cursor }, out) {
+            return Ok(());
+        }
+        let failure = Failure::new("lost", format_args!("subscription '{pattern}' lost messages: {cause}"));
+        Err(self.abort(failure, out))
     }
 
     pub(super) fn take_lease(&mut self, tag: u64, outcome: Outcome) -> Result<Settle, Failure> {

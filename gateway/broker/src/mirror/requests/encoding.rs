@@ -297,6 +297,7 @@ impl Field for Publish {
             ttl_ms: Field::read(input)?,
             delay_ms: Field::read(input)?,
             delay_by_exchange: Field::read(input)?,
+            refuse_ignored: false,
             dedup: Field::read(input)?,
             publisher: Field::read(input)?,
             routed: None,

@@ -166,6 +166,10 @@ fn validate(
                         &mut retained_growth,
                     )?;
                 }
+                if publish.refuse_ignored {
+                    publish::check_options(shard, publish, targets)
+                        .map_err(|error| Refusal::of_publish(error, publish))?;
+                }
                 let original = original_content(shard, publish);
                 if original.is_none() {
                     external::check_groups(shard, targets)?;

@@ -17,6 +17,7 @@ use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, PoolId, QueueId, Seq};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
+use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
 use crate::types::request::{CancelReason, Consume, Credit, Effect, Reply};
 
 /// Adds a consumer to a queue or group. Pass the result to [`reply_to_start`].
@@ -40,7 +41,11 @@ pub(super) fn open_reply_queue(
 ) -> Result<Reply, BrokerError> {
     let name = shard.ctx.ids.queue_name(prefix)?;
     let spec = QueueSpec { name: name.clone(), exclusive: true, auto_delete: true, ..QueueSpec::default() };
-    let queue = define::create_queue(shard, connection, vhost, spec)?;
+    let queue = if prefix == CONNECTION_REPLY_PREFIX {
+        define::create_uncounted_queue(shard, connection, vhost, spec)?
+    } else {
+        define::create_queue(shard, connection, vhost, spec)?
+    };
     let request = Consume { auto_ack: true, ..Consume::new(consumer, name) };
     if let Err(error) = start(shard, connection, queue, &request) {
         define::remove_queue(shard, queue, RemovalReason::QueueAutoDeleted);

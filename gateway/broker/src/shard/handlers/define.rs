@@ -21,6 +21,7 @@ use crate::types::name::Name;
 use crate::types::problem::Place;
 use crate::types::properties::compare_specs;
 use crate::types::removal::RemovalReason;
+use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
 use crate::types::request::{Define, Reply};
 
 pub(super) const IDS_EXHAUSTED: BrokerError =
@@ -243,6 +244,10 @@ pub(super) fn create_queue(
     vhost: &Name,
     spec: QueueSpec,
 ) -> Result<QueueId, BrokerError> {
+    // The queue would not count against the limits.
+    if spec.name.starts_with(CONNECTION_REPLY_PREFIX) {
+        return Err(BrokerError::Reserved { kind: Kind::Queue, name: spec.name });
+    }
     // The queue would take the messages that are addressed to the stream.
     if topic::find(shard, vhost, &spec.name).is_some_and(|topic| !topic.is_implicit()) {
         return Err(BrokerError::Inequivalent {
@@ -259,6 +264,16 @@ pub(super) fn create_queue(
     {
         return Err(BrokerError::Limit { what: "queues per vhost", max: max as u64 });
     }
+    create_uncounted_queue(shard, connection, vhost, spec)
+}
+
+/// Creates a queue regardless of the vhost's limit.
+pub(super) fn create_uncounted_queue(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    spec: QueueSpec,
+) -> Result<QueueId, BrokerError> {
     install_queue(shard, connection, vhost, spec).inspect(|id| {
         shard.ctx.shared.churn.count(|churn| &mut churn.queues_created);
         shard.emit().queue_created(*id);

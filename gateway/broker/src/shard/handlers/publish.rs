@@ -120,6 +120,9 @@ pub(super) fn handle(
 fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
     reply_copy::resolve_candidate(shard, routed);
     let RoutedPublish { publish, targets, creation, relayed, .. } = routed;
+    if publish.refuse_ignored {
+        check_options(shard, publish, targets)?;
+    }
     if let Some(relayed) = relayed {
         return overflow::require_space(shard, targets, &publish.frame, relayed.may_drop_head);
     }
@@ -131,6 +134,23 @@ fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> R
         return Ok(());
     }
     overflow::reserve(shard, targets, &publish.frame, &mut IdMap::default())
+}
+
+/// Refuses a delay or a priority that the targets would ignore. A queue that the publish creates has no priorities.
+#[cold]
+pub(super) fn check_options(shard: &Shard, publish: &Publish, targets: &Targets) -> Result<(), BrokerError> {
+    if publish.delay_ms > 0 && !targets.topics.is_empty() {
+        let value = format!("{} ms", publish.delay_ms);
+        return Err(BrokerError::Invalid { what: "delay", value, reason: "has no effect on a topic" });
+    }
+    let mut queues = targets.queues.iter().filter_map(|queue| shard.log.properties(*queue));
+    match publish.priority {
+        Some(priority) if !queues.any(|queue| queue.has_priorities() || queue.is_quorum()) => {
+            let reason = "needs a queue that was declared with a maximum priority";
+            Err(BrokerError::Invalid { what: "priority", value: priority.to_string(), reason })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Like [`apply`], and then changes the retained message of the key.

@@ -161,6 +161,8 @@ pub struct Publish {
     pub delay_ms: u64,
     /// Whether `delay_ms` applies only in delayed-message exchanges, and is ignored by other exchange types.
     pub delay_by_exchange: bool,
+    /// Whether to fail with `Invalid` if `priority` or `delay_ms` would have no effect. A mirror does not pass it on.
+    pub refuse_ignored: bool,
     /// The deduplication key.
     pub dedup: Option<Dedup>,
     /// The user id to forward to consumers.
@@ -210,6 +212,7 @@ impl Publish {
             ttl_ms: None,
             delay_ms: 0,
             delay_by_exchange: false,
+            refuse_ignored: false,
             dedup: None,
             publisher: None,
             routed: None,

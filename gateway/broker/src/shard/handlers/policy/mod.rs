@@ -24,6 +24,7 @@ use crate::types::marks::Mark;
 use crate::types::name::Name;
 use crate::types::policy::{ObjectClass, Selection};
 use crate::types::properties::QueueProperties;
+use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
 
 /// What selecting the policies of an object depends on.
 struct Subject {
@@ -231,6 +232,7 @@ pub(super) fn check_max_queues(shard: &Shard, vhost: &Name, name: &Name) -> Resu
     };
     let counted = shard.log.queues().filter(|state| state.vhost == *vhost && !state.role.is_hidden());
     let counted = counted.filter(|state| !state.role.is_internal());
+    let counted = counted.filter(|state| !state.spec.name.starts_with(CONNECTION_REPLY_PREFIX));
     // The topology's count is an upper bound, which saves the scan in a vhost that is below its limit.
     if (shard.topology.counts(vhost).queues as u64) < max
         || is_internal(name)
