@@ -6,7 +6,9 @@ pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select
 pub use crate::driver::last_events::LastEventsDeadline;
 pub use crate::driver::linger::{is_last_flush, linger};
 pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
-pub use crate::driver::{DriverDeps, DriverMetrics, LAST_OUTPUT_TIMEOUT, ServerSocket, drive_stream};
+pub use crate::driver::{
+    DriverDeps, DriverMetrics, DropReason, LAST_OUTPUT_TIMEOUT, ServerSocket, drive_datagrams, drive_stream,
+};
 pub use crate::http::endpoints::{Endpoint, Endpoints};
 pub use crate::http::link_leases::LinkLeases;
 pub use crate::http::long_poll::EndOfInput;

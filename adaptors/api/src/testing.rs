@@ -171,6 +171,14 @@ impl SessionScript {
         self.run_until_idle(result);
     }
 
+    /// Passes one datagram to the session of a UDP listener.
+    pub fn datagram(&mut self, input: &[u8]) {
+        if !self.has_ended() {
+            self.session.message_arrived(input.len());
+            self.feed_eagerly(input);
+        }
+    }
+
     /// Delivers an unsolicited effect, such as a delivery.
     pub fn effect(&mut self, effect: Effect) {
         self.effects.push_back(effect);

@@ -21,8 +21,8 @@ use crate::files::OpenFileLimit;
 use crate::http::Policy;
 use crate::link::{LinkCredentials, Links};
 use crate::listeners::{
-    BoundListener, ConnectionLimiter, ListenerKind, ListenerPlan, ListenerStats, Tls, bind, check_exposure,
-    effective, plan,
+    BoundListener, ConnectionLimiter, ListenerKind, ListenerPlan, ListenerStats, Sockets, Tls, bind,
+    check_exposure, effective, plan,
 };
 use crate::mirror::Mirrors;
 use crate::node::{
@@ -208,19 +208,19 @@ async fn start_node(
     }
     let bound = planned.into_iter().map(bind).collect::<Result<Vec<BoundListener>, FatalError>>()?;
     let addresses: Vec<_> = bound.iter().map(BoundListener::addresses).collect();
-    let (listeners, sockets): (Vec<_>, Vec<Vec<_>>) = bound
+    let (listeners, sockets): (Vec<_>, Vec<_>) = bound
         .into_iter()
-        .map(|BoundListener { planned: plan, socket, extra }| {
+        .map(|BoundListener { planned: plan, sockets }| {
             let stats = Arc::new(ListenerStats::new(plan.name));
-            (Arc::new(Listener { plan, stats }), [socket].into_iter().chain(extra).collect())
+            (Arc::new(Listener { plan, stats }), sockets)
         })
         .unzip();
-    let loops = sockets.iter().map(Vec::len).sum();
+    let loops = sockets.iter().map(Sockets::accept_loops).sum();
     let lasting_loops = listeners
         .iter()
         .zip(&sockets)
         .filter(|(listener, _)| !matches!(listener.plan.kind, ListenerKind::Http(_)))
-        .map(|(_, sockets)| sockets.len())
+        .map(|(_, sockets)| sockets.accept_loops())
         .sum();
     let connections =
         open_files.divide(config.limits.connections_max, loops, config.shards, credentials.is_some());

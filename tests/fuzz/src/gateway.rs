@@ -2,7 +2,7 @@
 //!
 //! Each part of an input is the name of a mount, a space, and a packet or HTTP request for that mount. One
 //! input can use several mounts, so messages also cross between protocols. A mount is an endpoint that a
-//! protocol registers: a TCP session, a WebSocket session or a set of HTTP routes.
+//! protocol registers: a TCP, UDP or WebSocket session, or a set of HTTP routes.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -11,7 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use framegate_adaptor_api::internal::{DriverDeps, DriverMetrics, broker_hooks, drive_stream, protocols};
+use framegate_adaptor_api::connections;
+use framegate_adaptor_api::internal::{
+    DriverDeps, DriverMetrics, broker_hooks, drive_datagrams, drive_stream, protocols,
+};
 use framegate_adaptor_api::session::{SessionContext, WebSocketRequest};
 use framegate_adaptor_api::state::Views;
 use framegate_adaptor_api::testing::session_context;
@@ -139,6 +142,10 @@ impl Gateway {
         if !self.endpoints.contains_key(mount.name) {
             let endpoint = match mount.serve {
                 Serve::Stream(open) => self.connect(open(&self.session)),
+                Serve::Datagram(open) => {
+                    let peer = connections::Endpoint::new(mount.name, mount.name, self.session.peer);
+                    self.spawn_driver(|server, deps| drive_datagrams(server, open, deps, peer, 1))
+                }
                 // Each write is read before the next one, so it arrives like a WebSocket message.
                 Serve::WebSocket { open, .. } => {
                     self.connect(open(&self.session, &WebSocketRequest::default()).ok()?)
@@ -165,6 +172,13 @@ impl Gateway {
     }
 
     fn connect(&mut self, session: Box<dyn Session>) -> Endpoint {
+        self.spawn_driver(|server, deps| drive_stream(server, session, deps))
+    }
+
+    fn spawn_driver<F>(&mut self, drive: impl FnOnce(DuplexStream, DriverDeps) -> F) -> Endpoint
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
         let (client, server) = tokio::io::duplex(BUFFER_BYTES);
         let deps = DriverDeps {
             broker: self.http.broker.clone(),
@@ -173,7 +187,7 @@ impl Gateway {
             stop: self.stop.subscribe(),
             metrics: Arc::clone(&self.metrics),
         };
-        self.tasks.spawn(drive_stream(server, session, deps));
+        self.tasks.spawn(drive(server, deps));
         let (mut reader, writer) = tokio::io::split(client);
         let responded = Arc::clone(&self.responded);
         self.tasks.spawn(async move {
@@ -234,6 +248,7 @@ fn add_framing(mount: &str, payload: &[u8]) -> Vec<u8> {
         ("amqp", [kind, channel, body @ ..]) => {
             [&[*kind, 0, *channel][..], &length(body.len()), body, &[0xce]].concat()
         }
+        _ if mount.ends_with("-udp") => [&length(payload.len()), payload].concat(),
         ("bunqueue" | "messagex", _) => [&length(payload.len()), payload].concat(),
         ("eventmesh", _) => {
             let (header, body) = split_once(payload, b"\n");

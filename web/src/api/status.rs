@@ -2,6 +2,7 @@
 
 use axum::Router;
 use axum::routing::get;
+use framegate_adaptor_api::internal::Endpoints;
 use framegate_bridge::Bridges;
 use framegate_broker::{EventInfo, Kind};
 use framegate_management::{Alarm, Counts, Listener, Rates, Totals};
@@ -91,7 +92,8 @@ async fn listeners(admin: Admin) -> ApiResult {
 
 fn listener_list(admin: &Admin) -> Vec<Listener> {
     let listeners = admin.context.listeners.get().map_or(&[][..], Vec::as_slice);
-    listeners.iter().map(|(name, addr)| Listener::new(name, addr)).collect()
+    let endpoints = admin.context.state().get::<Endpoints>();
+    listeners.iter().map(|(name, addr)| Listener::new(name, addr, endpoints.is_udp(name))).collect()
 }
 
 /// Returns the status that each protocol reports.

@@ -149,6 +149,7 @@ impl<'a> Rig<'a> {
                 session.upgraded(self.scenario.path.unwrap_or(path));
                 (session, Transport::WebSocket)
             }
+            Serve::Datagram(_) => return Err("a scenario needs a TCP or WebSocket mount".to_owned()),
             Serve::Http(_) | Serve::Site(_) => return Err("an HTTP mount has no session".to_owned()),
         };
         let name = Name::from_static("compliance");

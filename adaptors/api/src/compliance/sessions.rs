@@ -1,4 +1,4 @@
-//! Compliance checks for stream and WebSocket sessions.
+//! Compliance checks for stream, UDP and WebSocket sessions.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const SPLITS: usize = 8;
 pub struct Transcripts {
     /// Name of the listener.
     pub listener: &'static str,
-    /// The whole input of one connection each, or one message for WebSockets that are not byte streams.
+    /// The whole input of one connection each, or one message for UDP and for WebSockets that are not byte streams.
     pub inputs: Vec<Vec<u8>>,
 }
 
@@ -55,7 +55,7 @@ impl Outcome {
     }
 }
 
-/// Checks every stream and WebSocket mount of `protocols`.
+/// Checks every stream, UDP and WebSocket mount of `protocols`.
 #[must_use]
 pub fn check_sessions(protocols: &[&Protocol], transcripts: &[Transcripts]) -> Report {
     let mut report = Report::default();
@@ -74,6 +74,11 @@ pub fn check_sessions(protocols: &[&Protocol], transcripts: &[Transcripts]) -> R
             Serve::Stream(open) => {
                 let suite = Suite { listener: mount.name, open: &|| Some(open(&context)) };
                 suite.stream(&mut report, &inputs);
+                suite.lifecycle(&mut report);
+            }
+            Serve::Datagram(open) => {
+                let suite = Suite { listener: mount.name, open: &|| Some(open(&context)) };
+                suite.datagrams(&mut report, &inputs);
                 suite.lifecycle(&mut report);
             }
             Serve::WebSocket { subprotocols, open, .. } => {
@@ -184,6 +189,17 @@ impl Suite<'_> {
             self.run(report, &label, &|script| {
                 for _ in 0..3 {
                     script.message(message);
+                }
+            });
+        }
+    }
+
+    fn datagrams(&self, report: &mut Report, inputs: &[Vec<u8>]) {
+        for input in inputs.iter().filter(|input| !input.is_empty()) {
+            let label = || format!("{}: datagram {}", self.listener, preview(input));
+            self.run(report, &label, &|script| {
+                for _ in 0..3 {
+                    script.datagram(input);
                 }
             });
         }

@@ -197,6 +197,8 @@ impl Registration {
     /// Logs that the client has logged in. Only the first call has an effect.
     pub(crate) fn log_opened(&mut self, severity: Severity) {
         if self.opened.is_none() && self.is_listed() {
+            // Some UDP senders are a new peer with every message.
+            let severity = if self.entry.transport == Transport::Udp { Severity::Debug } else { severity };
             self.opened = Some(severity);
             self.registry.log.write(severity, &self.entry, "connection opened", None, None);
         }

@@ -297,6 +297,11 @@ impl Table {
         vhost_max: Option<u32>,
     ) -> Result<Option<BrokerError>, BrokerError> {
         let mut state = entry.state();
+        // Forged addresses would use up these limits, so UDP peers have only that of their listener.
+        if entry.transport == Transport::Udp {
+            state.login = Some((principal.clone(), vhost.clone()));
+            return Ok(None);
+        }
         let previous = state.login.as_ref();
         let mut room = Ok(());
         let is_new_user = previous.is_none_or(|(user, _)| user.name() != principal.name());
@@ -336,6 +341,9 @@ impl Table {
             unreported.log_out(entry.id);
         }
         state.broker_connection = None;
+        if entry.transport == Transport::Udp {
+            state.login = None;
+        }
         self.release(&mut state);
     }
 

@@ -35,10 +35,12 @@ pub enum Transport {
     EventStream,
     /// An HTTP request that waits for messages.
     LongPoll,
+    /// The datagrams of one peer address.
+    Udp,
 }
 
 impl Transport {
-    /// Returns `tcp`, `websocket`, `sse` or `long-poll`.
+    /// Returns `tcp`, `websocket`, `sse`, `long-poll` or `udp`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -46,6 +48,7 @@ impl Transport {
             Self::WebSocket => "websocket",
             Self::EventStream => "sse",
             Self::LongPoll => "long-poll",
+            Self::Udp => "udp",
         }
     }
 }

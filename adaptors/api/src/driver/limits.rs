@@ -75,6 +75,11 @@ pub const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Internal: shortest time between two ticks of a session.
 pub(super) const TICK_MIN: Duration = Duration::from_millis(10);
 
+/// UDP: the largest datagram that is sent, which is the largest that IPv4 carries.
+pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_507;
+/// Internal: UDP: bytes per read of a peer's queued datagrams.
+pub(super) const DATAGRAM_READ_BYTES: usize = 16 * 1024;
+
 /// WebSocket: time between two pings.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// WebSocket: unanswered pings before the connection is closed.

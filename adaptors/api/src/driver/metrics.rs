@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::datagram_drops::DatagramDrops;
+
 /// The metrics of one listener. `connections_open` is a gauge, and the rest are counters.
 #[derive(Debug, Default)]
 pub struct DriverMetrics {
@@ -26,6 +28,8 @@ pub struct DriverMetrics {
     pub stalled_closed_total: AtomicU64,
     /// Sessions that panicked.
     pub panics_total: AtomicU64,
+    /// The datagrams that a UDP listener has dropped.
+    pub datagram_drops: DatagramDrops,
 }
 
 impl DriverMetrics {

@@ -1,4 +1,4 @@
-//! Runs a session over a byte stream or a WebSocket.
+//! Runs a session over a byte stream, a WebSocket or the datagrams of a UDP peer.
 //!
 //! A driver owns the socket, the session, the broker connection and the subscriptions. Dropping its future
 //! releases all leases.
@@ -17,6 +17,8 @@
 
 mod auto_ack;
 mod connection;
+mod datagram_drops;
+mod datagrams;
 mod deflate;
 mod deps;
 mod feeds;
@@ -71,8 +73,10 @@ use crate::connections::{self, Endpoint, Registration};
 use crate::plugin::protocol::Protocol;
 use crate::session::{Session, SessionContext};
 
+pub use self::datagram_drops::DropReason;
+pub use self::datagrams::drive_datagrams;
 pub use self::deps::DriverDeps;
-pub(crate) use self::limits::CLOSE_REASON_BYTES;
+pub(crate) use self::limits::{CLOSE_REASON_BYTES, DATAGRAM_BYTES_MAX};
 pub use self::limits::{LAST_OUTPUT_TIMEOUT, SUBSCRIPTIONS_MAX};
 pub use self::metrics::DriverMetrics;
 pub use self::socket::ServerSocket;

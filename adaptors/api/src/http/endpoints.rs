@@ -8,14 +8,22 @@ use framegate_broker::Name;
 #[derive(Debug, Default)]
 pub struct Endpoints(pub Vec<Endpoint>);
 
+impl Endpoints {
+    /// Returns whether the listener `name` is UDP.
+    #[must_use]
+    pub fn is_udp(&self, name: &str) -> bool {
+        self.0.iter().any(|endpoint| endpoint.name == name && endpoint.scheme == "udp")
+    }
+}
+
 /// A listener that serves a protocol to clients.
 #[derive(Debug)]
 pub struct Endpoint {
     /// The listener's name in the configuration.
     pub name: &'static str,
-    /// The protocol of a TCP or WebSocket listener, or else `http`.
+    /// The protocol of a TCP, UDP or WebSocket listener, or else `http`.
     pub protocol: &'static str,
-    /// `http`, `ws` or the name of a TCP protocol, followed by `s` with TLS.
+    /// `http`, `ws`, `udp` or the name of a TCP protocol, followed by `s` with TLS.
     pub scheme: String,
     /// The bound address.
     pub addr: SocketAddr,

@@ -47,6 +47,9 @@ pub type OpenWebSocket = fn(&SessionContext, &WebSocketRequest) -> Result<Box<dy
 pub enum Serve {
     /// A byte stream; the driver owns the socket.
     Stream(fn(&SessionContext) -> Box<dyn Session>),
+    /// A UDP listener, with a session for each peer address. [`Session::message_arrived`] announces each datagram,
+    /// `read` gets no more than one, and each output packet is one.
+    Datagram(fn(&SessionContext) -> Box<dyn Session>),
     /// HTTP routes.
     Http(fn(&HttpContext) -> axum::Router),
     /// All paths of a dedicated HTTP listener, including the health probes and the 404 response.

@@ -1,5 +1,7 @@
 //! Collects a session's output and the actions that it requests from the driver.
 
+mod allowance;
+
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -10,6 +12,7 @@ use framegate_broker::{
     SlowConsumerPolicy, StoreRequest, Subscribe, UserPage,
 };
 
+use self::allowance::Allowance;
 use crate::close_code;
 use crate::connections::truncate;
 use crate::session::held::{Account, Held};
@@ -33,7 +36,7 @@ pub(crate) type StoreRequests = Vec<(usize, RequestId, StoreRequest)>;
 pub enum Chunk {
     /// Bytes to write.
     Bytes(Bytes),
-    /// Ends a WebSocket message. Byte streams ignore it.
+    /// Ends a WebSocket message or a datagram. Byte streams ignore it.
     EndPacket,
 }
 
@@ -70,6 +73,8 @@ struct Extras {
     acks_after_write: Vec<(RequestId, Request)>,
     /// The index of the first request that waits for the starting subscriptions.
     first_waiting_request: Option<usize>,
+    /// Set if the packets are datagrams.
+    allowance: Option<Box<Allowance>>,
 }
 
 impl Extras {
@@ -85,6 +90,7 @@ impl Extras {
             store_requests,
             acks_after_write,
             first_waiting_request,
+            allowance,
         } = self;
         formats.is_empty()
             && errors.is_empty()
@@ -96,6 +102,7 @@ impl Extras {
             && store_requests.is_empty()
             && acks_after_write.is_empty()
             && first_waiting_request.is_none()
+            && allowance.is_none()
     }
 }
 
@@ -169,12 +176,13 @@ impl Outbound {
         self.chunks.push(Chunk::Bytes(bytes));
     }
 
-    /// Marks a message boundary.
+    /// Marks a message boundary. Over UDP, it removes a packet that may not be sent to the peer.
     pub fn end_packet(&mut self) {
         if self.joined {
             return;
         }
         self.flush_current();
+        self.charge_datagram();
         self.chunks.push(Chunk::EndPacket);
     }
 
@@ -346,6 +354,7 @@ impl Outbound {
     /// Removes the output in order, keeping the buffer's spare capacity.
     pub fn take_chunks(&mut self) -> Vec<Chunk> {
         self.flush_current();
+        self.charge_datagram();
         self.chunk_bytes = 0;
         self.complete_bytes = 0;
         std::mem::take(&mut self.chunks)

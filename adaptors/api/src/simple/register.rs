@@ -13,9 +13,11 @@
 /// | Part | Adds |
 /// |---|---|
 /// | `tcp: PORT` | The listener `NAME`. |
+/// | `udp: PORT` | The listener `NAME-udp`. Each peer address is a connection, and the input of `parse` ends with each datagram. |
 /// | `websocket: PORT` | The listener `NAME-ws`. |
 /// | `http: PORT, routes: FUNCTION` | The listener `NAME-http`; see [`Mount::http`](crate::Mount::http). |
 /// | `settings: TYPE` | The section `[protocols.NAME]`, which is checked at startup; see [`Opening::settings`](crate::simple::Opening::settings). |
+/// | `listener_settings: FUNCTION` | In place of `settings`, a table `[protocols.NAME.LISTENER]` for each listener; see [`Protocol::listener_settings`](crate::Protocol::listener_settings). |
 ///
 /// # Examples
 ///
@@ -42,9 +44,11 @@ macro_rules! register_protocol {
     (
         $protocol:ty, name: $name:literal
         $(, tcp: $tcp:expr)?
+        $(, udp: $udp:expr)?
         $(, websocket: $websocket:expr $(, path: $path:expr, subprotocols: $subprotocols:expr)?)?
         $(, http: $http:expr, routes: $routes:expr)?
         $(, settings: $settings:ty)?
+        $(, listener_settings: $listener_settings:expr)?
         $(,)?
     ) => {
         const _: () = {
@@ -52,6 +56,11 @@ macro_rules! register_protocol {
                 $($crate::Mount::stream($name, $crate::DefaultListener::Off($tcp), |context| {
                     $crate::internal::open_simple::<$protocol>($name, context, None)
                 }),)?
+                $($crate::Mount::new(
+                    concat!($name, "-udp"),
+                    $crate::DefaultListener::Off($udp),
+                    $crate::Serve::Datagram(|context| $crate::internal::open_simple_udp::<$protocol>($name, context)),
+                ),)?
                 $($crate::Mount::websocket(
                     concat!($name, "-ws"),
                     $crate::DefaultListener::Off($websocket),
@@ -65,6 +74,7 @@ macro_rules! register_protocol {
             $crate::submit_bundled! {
                 $crate::Protocol::new($name, MOUNTS)
                     $(.check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
+                    $(.listener_settings($listener_settings))?
                     .adaptor(|| $crate::internal::simple_adaptor($name))
             }
         };

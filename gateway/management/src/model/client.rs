@@ -36,7 +36,7 @@ pub struct Connection {
     pub protocol: Option<String>,
     /// The listener that accepted the client.
     pub listener: Option<String>,
-    /// `tcp`, `websocket`, `sse` or `long-poll`.
+    /// `tcp`, `udp`, `websocket`, `sse` or `long-poll`.
     pub transport: Option<String>,
     /// The client's address.
     pub peer: Option<String>,

@@ -174,6 +174,9 @@ pub struct Listener {
     pub name: String,
     /// The bound address.
     pub addr: String,
+    /// Whether the address is a UDP port. It is omitted for TCP.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub udp: bool,
     /// When the certificate of a TLS listener expires, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_expiry_ms: Option<u64>,
@@ -182,8 +185,8 @@ pub struct Listener {
 impl Listener {
     /// Creates the entry.
     #[must_use]
-    pub fn new(name: &str, addr: &str) -> Self {
-        Self { name: name.to_owned(), addr: addr.to_owned(), certificate_expiry_ms: None }
+    pub fn new(name: &str, addr: &str, udp: bool) -> Self {
+        Self { name: name.to_owned(), addr: addr.to_owned(), udp, certificate_expiry_ms: None }
     }
 }
 

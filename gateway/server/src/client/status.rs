@@ -112,7 +112,8 @@ fn format_status(status: &Status) -> Vec<String> {
     let mut lines =
         vec![format!("framegate {}, generation {}", escape(&status.version), escape(&status.generation))];
     for listener in &status.listeners {
-        lines.push(format!("listener {:<16} {}", escape(&listener.name), escape(&listener.addr)));
+        let transport = if listener.udp { "/udp" } else { "" };
+        lines.push(format!("listener {:<16} {}{transport}", escape(&listener.name), escape(&listener.addr)));
     }
     lines.extend(status.totals.iter().map(|(name, value)| field(name, &text(value))));
     lines.extend(format_totals(&status.sessions));

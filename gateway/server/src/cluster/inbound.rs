@@ -158,14 +158,22 @@ async fn serve_until(
     match shard.service(&client.listener) {
         Some(Service::Stream(server)) => {
             let mut handshake = Handshake::default();
-            handshake.input = timeout(HANDSHAKE_TIMEOUT, read_frame(&mut stream)).await??;
+            if !server.is_udp() {
+                handshake.input = timeout(HANDSHAKE_TIMEOUT, read_frame(&mut stream)).await??;
+            }
             handshake.logins = client.logins;
             if !shard.admits_clients(node.owner_timeout()).await {
                 return Err(LinkError::Failed("the shard cannot confirm its lease or its users".to_owned()));
             }
-            let stream = stream.with_arrival(client.arrival);
-            // Use the client's certificate name. The link's own certificate identifies only the standby.
-            server.with_stopping(stopping).serve(stream, client.address, client.certified, handshake).await;
+            let server = server.with_stopping(stopping);
+            if server.is_udp() {
+                let link = stream.tcp().link();
+                server.serve_peer(Box::new(stream), client.address, link).await;
+            } else {
+                let stream = stream.with_arrival(client.arrival);
+                // Use the client's certificate name. The link's own certificate identifies only the standby.
+                server.serve(stream, client.address, client.certified, handshake).await;
+            }
         }
         Some(Service::Http(routes)) => {
             let router = routes.router().clone();

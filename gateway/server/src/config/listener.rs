@@ -1,4 +1,4 @@
-//! The `[listeners.NAME]` section: the address, vhost, TLS and PROXY settings of a listener.
+//! The `[listeners.NAME]` section: the address, vhost, TLS, PROXY and UDP settings of a listener.
 
 use std::path::PathBuf;
 
@@ -28,6 +28,24 @@ pub(crate) struct ListenerSection {
     pub(crate) tls: Option<TlsSection>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proxy_protocol: Option<ProxyProtocolSection>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) udp: Option<UdpSection>,
+}
+
+/// `[listeners.NAME.udp]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct UdpSection {
+    /// The time without a datagram after which a peer is forgotten.
+    pub(crate) idle_timeout_ms: u64,
+    /// The bytes that a peer may be sent for each byte that it has sent.
+    pub(crate) amplification_max: u16,
+}
+
+impl Default for UdpSection {
+    fn default() -> Self {
+        Self { idle_timeout_ms: 120_000, amplification_max: 1 }
+    }
 }
 
 /// `[listeners.NAME.proxy_protocol]`.

@@ -39,7 +39,7 @@ pub(crate) use identities::{
 #[cfg(test)]
 pub(crate) use identities::{SecretText, UserSection};
 pub(crate) use layers::{Flags, Origins, load, load_text};
-pub(crate) use listener::{ClientName, ListenerSection, ProxyProtocolSection, TlsSection};
+pub(crate) use listener::{ClientName, ListenerSection, ProxyProtocolSection, TlsSection, UdpSection};
 pub(crate) use memory::log_budgets;
 pub(crate) use pem::{read_certificates, read_key};
 pub(crate) use secrets::{masked_section, read_secret, secret_file_warning, secret_warning};

@@ -98,7 +98,8 @@ impl Preamble {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Purpose {
-    /// A client's bytes. On a stream listener, a frame with the input to replay precedes them.
+    /// A client's bytes. On a TCP protocol's listener, a frame with the input to replay precedes them. On a UDP
+    /// listener, they are length-prefixed datagrams.
     Client(Client),
     /// One byte per heartbeat, with the bits [`HEARTBEAT_HOLDS_LEASE`] and [`HEARTBEAT_UNREACHABLE`]. The standby
     /// echoes it, after a report of the links that it has [`ended`].

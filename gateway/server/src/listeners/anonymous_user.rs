@@ -17,7 +17,7 @@ pub(super) fn check(
     config: &Config,
     origins: &Origins,
 ) -> Result<(), ConfigError> {
-    let is_tcp = |mount: &Mount| matches!(mount.serve, Serve::Stream(_));
+    let is_tcp = |mount: &Mount| matches!(mount.serve, Serve::Stream(_) | Serve::Datagram(_));
     for (name, section) in &config.listeners {
         let Some(user) = &section.anonymous_user else {
             if section.ignore_wrong_credentials == Some(true) {

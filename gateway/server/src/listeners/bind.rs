@@ -3,49 +3,67 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 
 use super::plan::{ListenerKind, ListenerPlan};
+use super::udp;
 use crate::exit::FatalError;
 
 /// Large enough for a wave of reconnects. The system lowers it to its own limit, which is `net.core.somaxconn` on Linux.
 const BACKLOG: u32 = 65_535;
 
-/// A listener with its socket.
+/// A listener with its sockets.
 pub(crate) struct BoundListener {
     pub(crate) planned: ListenerPlan,
-    pub(crate) socket: TcpListener,
-    /// A second socket on `[::1]`, if the listener uses its default address.
-    pub(crate) extra: Option<TcpListener>,
+    pub(crate) sockets: Sockets,
+}
+
+pub(crate) enum Sockets {
+    /// The main socket, and a second one on `[::1]` if the listener uses its default address.
+    Tcp(Vec<TcpListener>),
+    Udp(UdpSocket),
+}
+
+impl Sockets {
+    /// Returns the number of sockets that accept connections.
+    pub(crate) fn accept_loops(&self) -> usize {
+        match self {
+            Self::Tcp(sockets) => sockets.len(),
+            Self::Udp(_) => 0,
+        }
+    }
 }
 
 impl BoundListener {
     /// Returns the listener's name with each of its addresses, the main socket first.
     pub(crate) fn addresses(&self) -> Vec<(String, String)> {
-        [Some(&self.socket), self.extra.as_ref()]
-            .into_iter()
-            .flatten()
-            .filter_map(|socket| socket.local_addr().ok())
-            .map(|addr| (self.planned.name.to_owned(), addr.to_string()))
-            .collect()
+        let addresses: Vec<_> = match &self.sockets {
+            Sockets::Tcp(sockets) => sockets.iter().map(TcpListener::local_addr).collect(),
+            Sockets::Udp(socket) => vec![socket.local_addr()],
+        };
+        addresses.into_iter().flatten().map(|addr| (self.planned.name.to_owned(), addr.to_string())).collect()
     }
 }
 
 /// Binds a listener. Must be called within the runtime.
 pub(crate) fn bind(planned: ListenerPlan) -> Result<BoundListener, FatalError> {
-    let socket = listen(planned.addr).map_err(|e| bind_error(planned.name, planned.addr, &e))?;
-    let mut extra = None;
+    let explain = |error: std::io::Error| bind_error(planned.name, planned.addr, &error);
+    if planned.udp.is_some() {
+        let socket = udp::bind(planned.name, planned.addr).map_err(explain)?;
+        return Ok(BoundListener { planned, sockets: Sockets::Udp(socket) });
+    }
+    let mut sockets = vec![listen(planned.addr).map_err(explain)?];
     if planned.is_default && matches!(planned.kind, ListenerKind::Stream { .. }) {
         let addr = SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), planned.addr.port());
         match listen(addr) {
-            Ok(socket) => extra = Some(socket),
+            Ok(socket) => sockets.push(socket),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 return Err(bind_error(planned.name, addr, &error));
             }
             Err(error) => tracing::warn!("{}: not listening on {addr}: {error}", planned.name),
         }
     }
-    Ok(BoundListener { planned, socket, extra })
+    Ok(BoundListener { planned, sockets: Sockets::Tcp(sockets) })
 }
 
 /// Rejects a listener that remote clients can reach without credentials, unless anonymous access is explicitly
@@ -118,6 +136,7 @@ mod tests {
             ignores_wrong_credentials: false,
             tls: None,
             proxy: None,
+            udp: None,
             kind: ListenerKind::Http(Vec::new()),
         }
     }

@@ -1,4 +1,4 @@
-//! Passes each connection of a TCP protocol to the shard of its vhost, on this node or another.
+//! Passes each TCP connection and each UDP peer to the shard of its vhost, on this node or another.
 //!
 //! Where the client names its vhost at login, as in AMQP, this node runs the session without a broker until the
 //! vhost is known. The shard's owner then replays that input, and discards the output that the client has already
@@ -17,6 +17,7 @@ use futures_util::future::BoxFuture;
 use super::anonymous_user;
 use super::plan::OpenSession;
 use super::socket::AcceptedStream;
+use super::udp::PeerStream;
 use crate::link::{Client, Purpose, tunnel, write_frame};
 use crate::node::{Listener, Node, Service, Upstream, connect};
 use crate::shutdown::until_signalled;
@@ -111,6 +112,40 @@ impl StreamDispatcher {
                 Box::pin(tunnel(stream, &mut link.io, link.end.clone(), node.input_ended(index))).await;
             }
             Err(reason) => tracing::debug!(listener, %peer, "connection closed: {reason}"),
+        }
+    }
+
+    /// Serves a UDP peer until it is forgotten or its shard moves. That is always the shard of the listener's vhost.
+    pub(super) async fn serve_peer(&self, stream: PeerStream, peer: SocketAddr) {
+        let node = &self.node;
+        let listener = self.context.listener;
+        let purpose = Purpose::Client(Client {
+            listener: listener.to_owned(),
+            address: peer,
+            certified: None,
+            logins: 0,
+            standby: node.name.clone(),
+            has_stalled: false,
+            arrival: None,
+        });
+        let index = node.config.shard_of(&self.context.vhost);
+        let upstream = async {
+            node.wait_for_directory().await?;
+            connect(node, index, &purpose).await
+        };
+        match Box::pin(upstream).await {
+            Ok(Upstream::Local(shard)) => {
+                if let Some(Service::Stream(server)) = shard.service(listener)
+                    && shard.admits_clients(node.owner_timeout()).await
+                {
+                    shard.track_connection(server.serve_peer(Box::new(stream), peer, None)).await;
+                }
+            }
+            Ok(Upstream::Remote(link, replaced)) => {
+                let mut link = link.drained_after(replaced);
+                Box::pin(tunnel(stream, &mut link.io, link.end.clone(), node.input_ended(index))).await;
+            }
+            Err(reason) => tracing::debug!(listener, %peer, "datagrams dropped: {reason}"),
         }
     }
 

@@ -126,6 +126,15 @@ impl ConnectionLimiter {
         }
     }
 
+    /// Registers a UDP peer, so that a shutdown waits for it. `slot` is from its listener's own limit.
+    pub(super) fn register_peer(
+        &self,
+        slot: OwnedSemaphorePermit,
+        stats: &Arc<ListenerStats>,
+    ) -> ConnectionGuard {
+        self.register(Permit { connection: slot, lasting: None }, stats)
+    }
+
     /// Returns the number of open connections.
     pub(crate) fn connections(&self) -> usize {
         self.shared.alive.receiver_count()

@@ -18,11 +18,12 @@ mod subject;
 mod tasks;
 mod tcp;
 mod tls;
+mod udp;
 mod unusable;
 
 #[cfg(test)]
 pub(crate) use accept::{Acceptor, accept};
-pub(crate) use bind::{BoundListener, bind, check_exposure};
+pub(crate) use bind::{BoundListener, Sockets, bind, check_exposure};
 pub(crate) use limiter::{ConnectionLimiter, ConnectionSlot};
 pub(crate) use plan::{CLUSTER, HTTP, HttpMount, ListenerKind, ListenerPlan, effective, plan};
 pub(crate) use proxy::ProxyList;

@@ -1,6 +1,6 @@
 //! Derives the set of listeners from the registry's mounts and the configuration, without any I/O.
 //!
-//! A mount is an endpoint that a protocol plugin registers: a TCP session, HTTP routes or a WebSocket. It has
+//! A mount is an endpoint that a protocol plugin registers: a TCP or UDP session, HTTP routes or a WebSocket. It has
 //! a listener of its own or shares another HTTP listener.
 
 use std::collections::BTreeMap;
@@ -11,10 +11,11 @@ use framegate_adaptor_api::session::SessionContext;
 use framegate_adaptor_api::{DefaultListener, Mount, Protocol, Serve, Session};
 use framegate_broker::Name;
 
-use super::anonymous_user;
 use super::proxy::ProxyList;
+use super::{anonymous_user, udp};
 use crate::config::{
-    Config, ConfigError, ListenerSection, Origins, ProxyProtocolSection, TlsSection, masked_section,
+    Config, ConfigError, ListenerSection, Origins, ProxyProtocolSection, TlsSection, UdpSection,
+    masked_section,
 };
 
 /// Name of the server's own listener, which shared mounts are merged into.
@@ -45,6 +46,8 @@ pub(crate) struct ListenerPlan {
     pub(crate) tls: Option<TlsSection>,
     /// The peers that send a PROXY header. `None` if the listener does not have that protocol.
     pub(crate) proxy: Option<ProxyList>,
+    /// Set for a UDP listener.
+    pub(crate) udp: Option<UdpSection>,
     pub(crate) kind: ListenerKind,
 }
 
@@ -73,7 +76,7 @@ impl ListenerPlan {
 
 /// How a listener serves its connections.
 pub(crate) enum ListenerKind {
-    /// Runs a protocol session on the byte stream.
+    /// Runs a protocol session on each TCP connection, or for each UDP peer.
     Stream {
         /// The name of the protocol and of its configuration section.
         protocol: &'static str,
@@ -96,8 +99,8 @@ pub(crate) struct HttpMount {
 /// Plans all listeners, sorted by name.
 ///
 /// # Errors
-/// Fails for an unknown listener or protocol, a mount that shares a listener that is not HTTP, or TLS
-/// or PROXY settings that are invalid or would have no effect.
+/// Fails for an unknown listener or protocol, a mount that shares a listener that is not HTTP, or TLS,
+/// PROXY or UDP settings that are invalid or would have no effect.
 pub(crate) fn plan(
     protocols: &[&'static Protocol],
     config: &Config,
@@ -105,6 +108,7 @@ pub(crate) fn plan(
 ) -> Result<Vec<ListenerPlan>, ConfigError> {
     check_names(protocols, config, origins)?;
     anonymous_user::check(protocols, config, origins)?;
+    udp::check(protocols, config, origins)?;
     let mut streams = Vec::new();
     let mut http_listeners: BTreeMap<&'static str, (Address, Vec<HttpMount>)> = BTreeMap::new();
     http_listeners.insert(HTTP, (resolve_address(config, HTTP, Some(HTTP_PORT)), Vec::new()));
@@ -115,7 +119,9 @@ pub(crate) fn plan(
             check_tls(mount.name, mount, address, config, origins)?;
             let http = HttpMount { protocol: plugin.name, mount };
             match (mount.serve, mount.default) {
-                (Serve::Stream(open), _) => streams.push((plugin.name, mount.name, open, address)),
+                (Serve::Stream(open) | Serve::Datagram(open), _) => {
+                    streams.push((plugin.name, mount.name, open, address));
+                }
                 (_, DefaultListener::Shared(host)) if address.is_default => {
                     let streams = || plugin.mounts.iter().filter(|own| matches!(own.serve, Serve::Stream(_)));
                     if !streams().any(|own| own.name == host) {
@@ -161,6 +167,7 @@ pub(crate) fn plan(
     }
     for listener in &mut planned {
         listener.proxy = trusted_proxies(listener.name, config, origins)?;
+        listener.udp = udp::settings(protocols, config, listener.name);
     }
     planned.sort_by_key(|p| p.name);
     Ok(planned)
@@ -220,7 +227,9 @@ fn additional_listeners(
         let kind_name = found.map_or(HTTP, |found| found.mount.name);
         let kind =
             match (found.map(|found| (found.protocol, found.mount.serve)), http_listeners.get(kind_name)) {
-                (Some((protocol, Serve::Stream(open))), _) => ListenerKind::Stream { protocol, open },
+                (Some((protocol, Serve::Stream(open) | Serve::Datagram(open))), _) => {
+                    ListenerKind::Stream { protocol, open }
+                }
                 (_, Some((_, mounts))) => ListenerKind::Http(mounts.clone()),
                 (_, None) => ListenerKind::Http(found.into_iter().collect()),
             };
@@ -261,6 +270,7 @@ pub(crate) fn effective(
                 ignore_wrong_credentials: listener.ignores_wrong_credentials.then_some(true),
                 tls: listener.tls.clone(),
                 proxy_protocol,
+                udp: listener.udp,
             },
         );
     }
@@ -308,6 +318,7 @@ fn listener(
             .is_some_and(|l| l.ignore_wrong_credentials == Some(true)),
         tls,
         proxy: None,
+        udp: None,
         kind,
     })
 }

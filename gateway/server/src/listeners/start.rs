@@ -1,4 +1,4 @@
-//! Starts the accept loops of the bound listeners.
+//! Starts the accept and receive loops of the bound listeners.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,13 +9,34 @@ use tokio::net::TcpListener;
 use super::accept::{Acceptor, accept};
 use super::dispatch::StreamDispatcher;
 use super::proxy::ProxyProtocol;
-use super::{AcceptedStream, ConnectionLimiter, ListenerKind};
+use super::{AcceptedStream, ConnectionLimiter, ListenerKind, Sockets, udp};
 use crate::cluster::serve_link;
 use crate::http::{Role, Routes, Server, dispatching_routes};
 use crate::node::{Listener, Node, Service};
 
 /// Serves the sockets of one listener until the node stops.
 pub(crate) fn start(
+    node: &Arc<Node>,
+    listener: &Arc<Listener>,
+    sockets: Sockets,
+    limiter: &ConnectionLimiter,
+) {
+    match (sockets, &listener.plan.kind) {
+        (Sockets::Tcp(sockets), _) => start_tcp(node, listener, sockets, limiter),
+        (Sockets::Udp(socket), ListenerKind::Stream { protocol, open }) => {
+            udp::start(
+                node,
+                listener,
+                socket,
+                StreamDispatcher::new(node, listener, protocol, *open),
+                limiter,
+            );
+        }
+        (Sockets::Udp(_), _) => unreachable!("only the mounts of sessions are planned as UDP"),
+    }
+}
+
+fn start_tcp(
     node: &Arc<Node>,
     listener: &Arc<Listener>,
     sockets: Vec<TcpListener>,

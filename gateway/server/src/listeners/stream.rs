@@ -1,18 +1,21 @@
-//! Serves TCP protocols: creates a session for each connection and runs it in the driver.
+//! Serves TCP and UDP protocols: creates a session for each connection or peer, and runs it in the driver.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::connections::Endpoint;
-use framegate_adaptor_api::internal::{DriverDeps, Handshake, resume_stream};
+use framegate_adaptor_api::internal::{DriverDeps, Handshake, drive_datagrams, resume_stream};
 use framegate_adaptor_api::session::SessionContext;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::anonymous_user;
 use super::plan::OpenSession;
-use super::socket::AcceptedStream;
+use super::socket::{AcceptedStream, Io};
 use super::stats::ListenerStats;
+use crate::config::UdpSection;
 use crate::node::Listener;
 
 /// Serves the connections of one listener on one shard. Cheap to clone.
@@ -23,6 +26,7 @@ pub(crate) struct StreamServer {
     stats: Arc<ListenerStats>,
     protocol: &'static str,
     is_tls: bool,
+    udp: Option<UdpSection>,
 }
 
 impl StreamServer {
@@ -36,7 +40,11 @@ impl StreamServer {
         context.authenticator = anonymous_user::authenticator(context.authenticator, &listener.plan);
         let stats = Arc::clone(&listener.stats);
         let is_tls = listener.plan.tls.is_some();
-        Self { open, context: Arc::new(context), stats, protocol, is_tls }
+        Self { open, context: Arc::new(context), stats, protocol, is_tls, udp: listener.plan.udp }
+    }
+
+    pub(crate) fn is_udp(&self) -> bool {
+        self.udp.is_some()
     }
 
     /// Returns a server whose sessions drain at `stopping` instead of with the shard.
@@ -56,6 +64,31 @@ impl StreamServer {
         let mut endpoint = Endpoint::new(self.protocol, self.stats.name(), peer);
         endpoint.link = stream.tcp().link();
         handshake.endpoint = Some(endpoint.with_local(stream.local_addr_of(peer)).with_tls(self.is_tls));
+        let deps = self.driver_deps(peer);
+        let mut session = (self.open)(&deps.context);
+        if let Some(name) = certificate_name {
+            session.certified(&name);
+        }
+        if let Some(arrival) = stream.arrival() {
+            session.arrived(arrival);
+        }
+        resume_stream(stream.with_arrival(None), session, deps, handshake, AcceptedStream::unwatch)
+    }
+
+    /// Serves a UDP peer until its stream of length-prefixed datagrams ends. `link` is set if another node forwards it.
+    pub(crate) fn serve_peer(
+        &self,
+        stream: Box<dyn Io>,
+        peer: SocketAddr,
+        link: Option<NonZeroU64>,
+    ) -> BoxFuture<'static, ()> {
+        let mut endpoint = Endpoint::new(self.protocol, self.stats.name(), peer);
+        endpoint.link = link;
+        let amplification_max = self.udp.unwrap_or_default().amplification_max;
+        Box::pin(drive_datagrams(stream, self.open, self.driver_deps(peer), endpoint, amplification_max))
+    }
+
+    fn driver_deps(&self, peer: SocketAddr) -> DriverDeps {
         let shared = HttpContext::clone(&self.context);
         let anonymous = shared.allows_anonymous();
         let context = SessionContext {
@@ -70,20 +103,12 @@ impl StreamServer {
             settings: shared.settings,
             message_bytes_max: shared.message_bytes_max,
         };
-        let mut session = (self.open)(&context);
-        if let Some(name) = certificate_name {
-            session.certified(&name);
-        }
-        if let Some(arrival) = stream.arrival() {
-            session.arrived(arrival);
-        }
-        let deps = DriverDeps {
+        DriverDeps {
             broker: shared.broker,
             authenticator: shared.authenticator,
             context,
             stop: shared.stopping,
             metrics: Arc::clone(self.stats.driver()),
-        };
-        resume_stream(stream.with_arrival(None), session, deps, handshake, AcceptedStream::unwatch)
+        }
     }
 }

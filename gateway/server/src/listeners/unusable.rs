@@ -8,7 +8,7 @@ use super::plan::ListenerPlan;
 use super::subject;
 use crate::config::{Config, ConfigError, Origins, read_certificates};
 
-/// Refuses a listener that has settings but no address, and two listeners on one port.
+/// Refuses a listener that has settings but no address, and two TCP or two UDP listeners on one port.
 pub(crate) fn check_addresses(
     config: &Config,
     planned: &[ListenerPlan],
@@ -48,7 +48,10 @@ fn port_conflict(listener: &ListenerPlan, earlier: &[ListenerPlan]) -> Option<St
     let ip = listener.addr.ip();
     let port = listener.addr.port();
     let other = earlier.iter().find(|other| {
-        port != 0 && other.addr.port() == port && (covers(ip, other.addr.ip()) || covers(other.addr.ip(), ip))
+        port != 0
+            && other.addr.port() == port
+            && other.udp.is_some() == listener.udp.is_some()
+            && (covers(ip, other.addr.ip()) || covers(other.addr.ip(), ip))
     })?;
     Some(format!(
         "listeners.{} and listeners.{} both use port {port}; give one of them another addr",

@@ -12,7 +12,9 @@ pub(crate) fn read(node: &Node) -> NodeStatus {
     let mut status = NodeStatus::new(&node.name);
     status.role = node.role().to_owned();
     status.uptime_ms = u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    status.listeners = node.addresses.iter().map(|(name, addr)| Listener::new(name, addr)).collect();
+    let is_udp = |name: &str| node.listeners.iter().any(|l| l.plan.name == name && l.plan.udp.is_some());
+    status.listeners =
+        node.addresses.iter().map(|(name, addr)| Listener::new(name, addr, is_udp(name))).collect();
     for listener in &mut status.listeners {
         listener.certificate_expiry_ms = node.tls.get(listener.name.as_str()).and_then(Tls::expiry_ms);
     }
@@ -23,7 +25,8 @@ pub(crate) fn read(node: &Node) -> NodeStatus {
     status.threads_max = threads_max();
     status.tasks_queued =
         Handle::try_current().ok().map(|runtime| runtime.metrics().global_queue_depth() as u64);
-    status.sockets_open = Some(node.listeners.iter().map(|listener| listener.stats.open()).sum());
+    let tcp_listeners = node.listeners.iter().filter(|listener| listener.plan.udp.is_none());
+    status.sockets_open = Some(tcp_listeners.map(|listener| listener.stats.open()).sum());
     status.descriptors_open = open_descriptors();
     status.descriptors_max = rlimit::Resource::NOFILE.get().ok().map(|(soft, _)| soft);
     for listener in &node.listeners {

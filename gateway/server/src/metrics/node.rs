@@ -258,6 +258,14 @@ fn collect_node(samples: &mut Samples, node: &Node) {
                 let add = if name.ends_with("_open") { Samples::gauge } else { Samples::counter };
                 add(samples, &format!("listener_{name}"), help, value);
             }
+            if listener.plan.udp.is_some() {
+                for (reason, count) in listener.stats.driver().datagram_drops.counts() {
+                    samples.with_label("reason", reason, |samples| {
+                        let help = "Datagrams that a UDP listener did not process or did not send";
+                        samples.counter("listener_datagrams_dropped", help, count);
+                    });
+                }
+            }
             if let Some(expiry_ms) = node.tls.get(listener.plan.name).and_then(Tls::expiry_ms) {
                 let help = "Unix time at which the listener's certificate expires";
                 samples.gauge("listener_certificate_expiry_timestamp_seconds", help, expiry_ms / 1000);

@@ -12,6 +12,7 @@ pub(super) fn list(node: &Node) -> Endpoints {
 
 fn describe(node: &Node, plan: &ListenerPlan) -> Option<Endpoint> {
     let (scheme, protocol) = match plan.kind {
+        ListenerKind::Stream { protocol, .. } if plan.udp.is_some() => ("udp", protocol),
         ListenerKind::Stream { protocol, .. } => (protocol, protocol),
         _ if plan.mounts().is_empty() => return None,
         _ if plan.mounts().iter().all(|http| matches!(http.mount.serve, Serve::WebSocket { .. })) => {

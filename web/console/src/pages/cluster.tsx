@@ -163,6 +163,7 @@ export function Engines({ hideIfEmpty }: { hideIfEmpty?: boolean }): JSX.Element
 const LISTENER_COLUMNS: Column<Listener>[] = [
   { title: "Listener", cell: (listener) => listener.name },
   { title: "Address", cell: (listener) => <code>{listener.addr}</code> },
+  { title: "Transport", cell: (listener) => (listener.udp ? "UDP" : "TCP") },
 ];
 
 export function ClusterPage(): JSX.Element {
@@ -179,7 +180,7 @@ export function ClusterPage(): JSX.Element {
               label="Listeners"
               columns={LISTENER_COLUMNS}
               rows={listeners}
-              rowKey={({ addr }) => addr}
+              rowKey={({ name, addr }) => `${name} ${addr}`}
             />
           )}
         </Loaded>

@@ -25,6 +25,7 @@ function Protocol({ connection }: { connection: Connection }): JSX.Element {
 
 const TRANSPORTS: Record<string, string> = {
   tcp: "TCP",
+  udp: "UDP",
   websocket: "WebSocket",
   sse: "SSE",
   "long-poll": "Long poll",
