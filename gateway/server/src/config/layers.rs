@@ -14,6 +14,7 @@ use toml::{Table, Value};
 use super::backend::Backend;
 use super::deserialize::deserialize;
 use super::error::{ConfigError, Origin};
+use super::plugin_variables::PluginVariables;
 use super::sections::Config;
 use super::{client_options, engines, memory, mistakes, secrets, validate, variables, warnings};
 
@@ -137,6 +138,7 @@ fn merge(
     }
     variables.retain(|(name, _)| !variables::is_service_link(name));
     let mut unused_variables = Vec::new();
+    let mut plugin_variables = PluginVariables::default();
     for (name, text) in variables {
         let Some(path) = env_path(&name, &table) else {
             unused_variables.push(name);
@@ -144,7 +146,9 @@ fn merge(
         };
         set_env(&mut table, &mut origins, &name, &path, &text)?;
         client_options::flatten(&mut table, &origins)?;
+        plugin_variables.add(&table, path, text);
     }
+    plugin_variables.resolve(&mut table, &origins);
     apply_flags(&mut table, &mut origins, flags);
     let mut config = deserialize(&table, &origins)?;
     variables::check_unused(&unused_variables, &config)?;
@@ -323,7 +327,7 @@ fn apply_flags(table: &mut Table, origins: &mut Origins, flags: &Flags) {
 }
 
 /// Sets the value at `path`, replacing any parent that is not a table.
-fn set(table: &mut Table, path: &[String], value: Value) {
+pub(super) fn set(table: &mut Table, path: &[String], value: Value) {
     let Some((first, rest)) = path.split_first() else { return };
     if rest.is_empty() {
         table.insert(first.clone(), value);

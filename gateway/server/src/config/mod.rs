@@ -22,6 +22,7 @@ mod mistakes;
 mod normalize;
 mod one_or_many;
 mod pem;
+mod plugin_variables;
 mod secrets;
 mod sections;
 mod traces;

@@ -53,7 +53,7 @@ fn visit(path: &[&str], label: &str, value: &mut Value, origins: &Origins) -> Re
 
 /// Returns whether a protocol accepts its section as written. Such a section is left alone, because a plugin
 /// may have a string key whose name looks like that of a size.
-fn is_accepted_by_plugin(name: &str, section: &Value) -> bool {
+pub(super) fn is_accepted_by_plugin(name: &str, section: &Value) -> bool {
     let plugins = framegate_adaptor_api::internal::protocols().unwrap_or_default();
     let plugin = plugins.iter().find(|plugin| plugin.name == name);
     plugin

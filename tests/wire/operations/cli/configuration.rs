@@ -140,6 +140,18 @@ fn typed_plugin_settings_and_anonymous_users_are_checked() {
 }
 
 #[test]
+fn a_variable_gives_a_plugins_string_setting_its_exact_text() {
+    for text in ["12345678", "007", "1e3", "true", "0x10", "1_000"] {
+        let effective = check("", &[("FRAMEGATE_PROTOCOLS__SYSLOG__TOPIC", text)], &[]).expect(text);
+        assert!(effective.contains(&format!("topic = \"{text}\"")), "{effective}");
+    }
+    // A numeric setting stays a number, and an invalid one is still refused.
+    let sessions = |text| check("", &[("FRAMEGATE_PROTOCOLS__MQTT__SESSIONS_MAX", text)], &[]);
+    assert!(sessions("7").expect("a number").contains("sessions_max = 7\n"));
+    assert!(sessions("-1").expect_err("refused").contains("sessions_max = -1"));
+}
+
+#[test]
 fn errors_name_the_key_of_a_misplaced_secret_without_its_value() {
     const KEY_FORM: &str = r#"keys = [{ algorithm = "HS256", secret = "..." }]"#;
     let mut failures = Vec::new();
