@@ -144,6 +144,23 @@ fn a_vhost_and_a_listener_are_added_without_losing_their_data_to_an_old_node() {
     assert_eq!(queues.json()["queues"][0]["name"], "q");
 }
 
+#[test]
+fn a_standby_reports_the_listener_that_its_owner_lacks() {
+    let nats = Nats::single();
+    let [old] = start(&nats, "");
+    let new = Gateway::start_with(options(&nats, "g1", "[listeners.syslog]\naddr = '127.0.0.1:0'"));
+    let missing = "listener syslog cannot serve clients, because the owner, node g0, lacks it";
+    wait_for_log(&new, missing);
+    let readiness = |query: &str| new.http().fetch(&format!("/readyz{query}"));
+    for (query, status) in [("", 200), ("?listener=syslog", 503)] {
+        let response = readiness(query);
+        assert_eq!((response.status, response.text().contains(missing)), (status, true), "{query}");
+    }
+    assert_eq!(["?listener=http", "?listener=typo"].map(|query| readiness(query).status), [200, 404]);
+    hand_over(&old, "0", "g1").expect("handed over");
+    wait_until("the listener to be ready", || (readiness("?listener=syslog").status == 200).then_some(()));
+}
+
 fn routes(targets: &[(&str, &str)]) -> String {
     let route = |(name, to): &(&str, &str)| {
         format!("[[routes]]\nname = '{name}'\nfrom = 'topic:t'\nto = 'queue:{to}'\n")

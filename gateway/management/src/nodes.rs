@@ -81,6 +81,14 @@ impl Shards {
         self.call(0, Report(node)).await
     }
 
+    /// Returns the status of the node that owns `shard`.
+    ///
+    /// # Errors
+    /// 503 if the shard has no reachable owner.
+    pub async fn owner_status(&self, shard: u16) -> Result<Node, Error> {
+        Ok(self.call(shard, Status).await?.0)
+    }
+
     /// Returns all nodes by name. A shard that does not answer becomes an alarm of this node.
     fn nodes(&self) -> BoxFuture<'_, Vec<Node>> {
         Box::pin(async move {

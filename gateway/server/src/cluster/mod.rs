@@ -10,6 +10,7 @@ mod forwarded;
 mod handover;
 mod inbound;
 mod isolation;
+mod missing_listeners;
 mod observer;
 mod ownership;
 mod placement;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 pub(crate) use handover::{HandoverError, Standbys, hand_over};
 pub(crate) use inbound::serve_link;
+pub(crate) use missing_listeners::missing_listeners;
 pub(crate) use ownership::start;
 pub(crate) use reachability::{Reachability, probe_standbys};
 pub(crate) use spreading::Spreading;

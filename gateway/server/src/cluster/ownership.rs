@@ -50,6 +50,7 @@ pub(crate) async fn start(
 ) -> Result<(), FatalError> {
     crate::management::report_status(node);
     watch_readiness(node);
+    super::missing_listeners::watch_owners(node);
     if node.config.cluster.edge {
         edge::start(node, tasks);
         return Ok(());

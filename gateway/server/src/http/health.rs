@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use framegate_adaptor_api::http::problem;
+use framegate_adaptor_api::http::{Query, problem};
 use serde_json::{Value, json};
 
+use crate::cluster::missing_listeners;
 use crate::node::{Node, Outage, Readiness};
 
 pub(super) fn routes(node: &Arc<Node>) -> Router {
@@ -33,15 +34,32 @@ async fn alive(State(node): State<Arc<Node>>) -> Response {
     storage_failure(&node).unwrap_or_else(|| "ok\n".into_response())
 }
 
-async fn ready(State(node): State<Arc<Node>>) -> Response {
+/// With `?listener=NAME`, also fails unless that listener can serve clients.
+async fn ready(State(node): State<Arc<Node>>, uri: Uri) -> Response {
     if let Some(response) = storage_failure(&node) {
         return response;
     }
     if node.shards.is_leaving() || *node.stopping.borrow() {
         return problem(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the server is shutting down");
     }
+    let missing = missing_listeners(&node);
+    if let Some(name) = Query::parse(uri.query()).get("listener") {
+        if node.listeners.iter().all(|listener| listener.plan.name != name) {
+            return problem(
+                StatusCode::NOT_FOUND,
+                "not_found",
+                &format!("this node has no listener {name:?}"),
+            );
+        }
+        if let Some((_, reason)) = missing.iter().find(|(listener, _)| *listener == name) {
+            return super::shard_unavailable(reason);
+        }
+    }
     match node.readiness.check(&node) {
-        Readiness::Serving => "ready\n".into_response(),
+        Readiness::Serving => {
+            let lines = missing.iter().flat_map(|(_, reason)| [reason.as_str(), "\n"]);
+            format!("ready\n{}", String::from_iter(lines)).into_response()
+        }
         Readiness::Paused(Outage::Shard(reason) | Outage::StaleDirectory(reason)) => {
             format!("paused: {reason}\n").into_response()
         }

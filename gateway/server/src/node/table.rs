@@ -1,7 +1,7 @@
 //! Tracks where each shard runs, as far as this node knows.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use framegate_storage::{Epoch, Owner};
 use tokio::sync::watch;
@@ -25,6 +25,8 @@ pub(crate) enum Location {
 pub(crate) struct RemoteShard {
     pub(crate) index: u16,
     pub(crate) owner: Owner,
+    /// The listeners of this node that the owner lacks, once it has been asked.
+    pub(crate) missing_listeners: OnceLock<Vec<&'static str>>,
     replaced: watch::Sender<bool>,
     input_ended: watch::Sender<bool>,
 }
@@ -44,7 +46,13 @@ pub(crate) enum LinkStatus {
 
 impl RemoteShard {
     pub(crate) fn new(index: u16, owner: Owner) -> Self {
-        Self { index, owner, replaced: watch::Sender::new(false), input_ended: watch::Sender::new(false) }
+        Self {
+            index,
+            owner,
+            missing_listeners: OnceLock::new(),
+            replaced: watch::Sender::new(false),
+            input_ended: watch::Sender::new(false),
+        }
     }
 
     /// Returns the signal that closes all links of this epoch, which a hung owner would leave open.
