@@ -223,7 +223,7 @@ fn the_documented_plugin_works_with_the_packaged_crates() {
     write_external_project(&project, &unpack_crates(target, sources.path()));
     // This also builds the server.
     let report = cargo(&project, target, "test --offline -p my-server -p documented --lib --test logger");
-    for test in ["a_logged_message_reaches_a_subscriber", "manual::compliance::complies"] {
+    for test in ["a_logged_message_is_stored", "manual::compliance::complies"] {
         assert!(report.contains(&format!("test {test} ... ok")), "{report}");
     }
     let built = target.join("debug/my-server");

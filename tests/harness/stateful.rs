@@ -17,11 +17,13 @@
 //! On a listener named `faulty`, creating a session panics, and so does every later reading of the counters.
 //! On one named `loud`, creating a session panics with a message.
 //! On one named `undecided`, a session never stops selecting its vhost.
+//! On one of the protocol `bystander` named `greeting`, a task publishes its user's name to `greetings`.
 
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use framegate_adaptor_api::axum::http::HeaderMap;
 use framegate_adaptor_api::broker::{
     BrokerError, Consume, ConsumerId, Define, Distribution, Effect, Envelope, Filter, GroupSpec, Lease,
     Member, Name, Outcome, Position, Query, Reply, Request, RequestId, Seq, SessionRequest, SessionSpec,
@@ -30,10 +32,11 @@ use framegate_adaptor_api::broker::{
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionEnd};
 use framegate_adaptor_api::frame::{Frame, FrameKind, Limits};
 use framegate_adaptor_api::session::{Login, SessionContext};
+use framegate_adaptor_api::simple::Command;
 use framegate_adaptor_api::store::StoreBatch;
 use framegate_adaptor_api::{
-    Credentials, DefaultListener, Inbound, LoginError, Mount, Outbound, Progress, Protocol, ServerState,
-    Session, SessionError, Welcome, inventory,
+    Credentials, DefaultListener, HttpContext, Inbound, LoginError, Mount, Outbound, Progress, Protocol,
+    ServerState, Session, SessionError, Welcome, inventory, tokio,
 };
 
 const CONSUMER: ConsumerId = ConsumerId(1);
@@ -45,7 +48,21 @@ static MOUNTS: [Mount; 2] = [
 static OTHER_MOUNTS: [Mount; 1] = [Mount::stream("bystander", DefaultListener::Off(7103), open)];
 
 inventory::submit! { Protocol::new("stateful", &MOUNTS).counters(counters, &[]) }
-inventory::submit! { Protocol::new("bystander", &OTHER_MOUNTS) }
+inventory::submit! { Protocol::new("bystander", &OTHER_MOUNTS).task(greet) }
+
+fn greet(context: &HttpContext) {
+    if context.listener() != "greeting" {
+        return;
+    }
+    let context = context.clone();
+    tokio::spawn(async move {
+        let user = context.client(&HeaderMap::new(), None).await?.principal.name().clone();
+        let refusal = context.publish(Command::publish("elsewhere", b"")).await.err();
+        let text = format!("{user}, {} elsewhere", refusal.map_or(0, |error| error.status().as_u16()));
+        let attributes = &[("datacontenttype", "text/plain")];
+        context.publish(Command::publish("greetings", text.as_bytes()).attributes(attributes)).await
+    });
+}
 
 #[derive(Default)]
 struct Broken(OnceLock<()>);

@@ -39,7 +39,7 @@ const PLUGIN_API: Layers<'_> = &[
 const SERVER: Layers<'_> = &[
     "allocator", "exit", "stderr", "terminal", "files", "config", "log", "otlp", "engines", "client",
     "auth cluster http link listeners management metrics mirror node rolling shutdown storage",
-    "definitions", "startup", "reload", "gateway",
+    "definitions", "startup", "reload", "gateway", "testing",
     "backup cli import migrate offline serve",
     "help", "entry",
 ];

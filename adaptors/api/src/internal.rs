@@ -11,8 +11,10 @@ pub use crate::driver::{
 };
 pub use crate::http::endpoints::{Endpoint, Endpoints};
 pub use crate::http::link_leases::LinkLeases;
+pub use crate::http::listener::ListenerInfo;
 pub use crate::http::long_poll::EndOfInput;
 pub use crate::http::openapi::inputs::{Inputs, unknown_member};
+pub use crate::http::problem::broker_problem;
 pub use crate::http::sse::event_source::{
     EventSourceRequest, StreamRoute, asks_for_event_stream, is_event_source,
 };
@@ -31,7 +33,8 @@ pub use crate::plugin::reload::{Reload, Reloads, reloadable_keys};
 pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};
 pub use crate::plugin::spelling::spell;
 pub use crate::plugin::table::{
-    is_active, path_vhost, private_filter, protocols, replaced_protocols, retention_readers, start_task,
+    is_active, outside_protocols, path_vhost, private_filter, protocols, replaced_protocols,
+    retention_readers, start_task,
 };
 pub use crate::remote::{BrokerUrl, RemoteServer};
 pub use crate::session::login_client::LoginClient;

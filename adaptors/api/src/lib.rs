@@ -110,7 +110,7 @@ pub use session::Session;
 pub use {
     adaptor::{AdaptError, AdaptorLayer, Egress, Inbound, PartialInbound, WireField, WireMessage, WireRef},
     codec::WireCodecPlugin,
-    http::{Client, HttpContext, openapi, read_body},
+    http::{Client, HttpContext, HttpError, openapi, read_body},
     session::{
         Authenticator, ConsumeOrDeclare, Credentials, LoginError, Outbound, Progress, Serve, SessionError,
         Welcome,

@@ -13,3 +13,6 @@ pub use crate::broker::{Effect, Name, Reply, Request, RequestId};
 pub use crate::session::{Login, LoginError, Outbound, Progress, SessionContext, SessionError, Welcome};
 pub use crate::store::StoreBatch;
 pub use crate::{DefaultListener, FrameAdaptor, Mount, Protocol, ProtocolPlugin, Session, inventory};
+
+// For HTTP routes and tasks.
+pub use crate::http::{HttpContext, HttpError};

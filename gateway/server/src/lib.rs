@@ -1,6 +1,6 @@
 //! The framegate server: configuration, listeners, HTTP, authentication, telemetry and the command line.
 //!
-//! [`Gateway::builder`] runs the server inside another program.
+//! [`Gateway::builder`] runs the server inside another program, and [`testing::TestServer`] runs it in a plugin's test.
 //!
 //! The server serves every protocol that is linked in. To add one, link its crate with `use my_protocol as
 //! _;` and call [`main`]:
@@ -45,6 +45,7 @@ mod startup;
 mod stderr;
 mod storage;
 mod terminal;
+pub mod testing;
 
 use framegate_adaptors as _;
 #[cfg(feature = "kafka")]

@@ -114,6 +114,7 @@ impl Gateway {
             settings: Arc::default(),
             message_bytes_max: session.message_bytes_max,
             stopping,
+            listener: Arc::default(),
             listeners: Arc::default(),
             views: Views::default(),
         };

@@ -1,4 +1,6 @@
 //! What the server requires of plugins and provides to them.
 
 mod compliance;
+mod routes;
 mod session_store;
+mod test_server;

@@ -69,6 +69,7 @@ pub(super) fn context(anonymous: bool) -> HttpContext {
         settings: Arc::default(),
         message_bytes_max: 1 << 20,
         stopping: watch::channel(false).1,
+        listener: Arc::default(),
         listeners,
         views: framegate_adaptor_api::state::Views::default(),
     }

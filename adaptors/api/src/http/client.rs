@@ -8,6 +8,7 @@ use framegate_broker::{
     Role, Subscribe, Subscription,
 };
 
+use super::listener::ListenerInfo;
 use crate::plugin::per_vhost::PerVhost;
 use crate::plugin::registry::Adaptors;
 use crate::plugin::state::ServerState;
@@ -17,7 +18,7 @@ use crate::session::budget::UnfinishedBudget;
 use crate::session::login_client::LoginClient;
 use crate::session::{Credentials, LoginError, Secret};
 
-/// The dependencies of a plugin's HTTP routes. Cheap to clone.
+/// The dependencies of a plugin's HTTP routes and of its task. Cheap to clone.
 #[derive(Clone)]
 pub struct HttpContext {
     /// The broker.
@@ -30,6 +31,8 @@ pub struct HttpContext {
     pub state: ServerState,
     /// The server's memory budget for incomplete messages.
     pub budget: UnfinishedBudget,
+    /// The listener and its `anonymous_user`.
+    pub listener: Arc<ListenerInfo>,
     /// Vhost of the listener.
     pub vhost: Name,
     /// Whether the listener started with anonymous access; see [`allows_anonymous`](Self::allows_anonymous).
@@ -53,6 +56,12 @@ impl HttpContext {
         &self.state
     }
 
+    /// Returns the listener's name in the configuration, such as `syslog-http`.
+    #[must_use]
+    pub fn listener(&self) -> &'static str {
+        self.listener.name
+    }
+
     /// Returns whether requests without credentials are served now. Creating the first user ends that.
     #[must_use]
     pub fn allows_anonymous(&self) -> bool {
@@ -72,7 +81,8 @@ impl HttpContext {
         crate::time::now_ms().saturating_add_signed(self.broker.clock_offset_ms())
     }
 
-    /// Authenticates a request by its `Authorization` header (Bearer or Basic), or else by `query_token`.
+    /// Authenticates a request by its `Authorization` header (Bearer or Basic), or else by `query_token`. A request
+    /// without credentials acts as the listener's `anonymous_user`, if it has one.
     ///
     /// # Errors
     /// `Refused` for invalid credentials, `Required` for missing ones.
@@ -88,19 +98,20 @@ impl HttpContext {
         headers: &HeaderMap,
         query_token: Option<&str>,
     ) -> Result<Client, LoginError> {
+        let logins = self.listener.logins.as_ref().unwrap_or(&self.authenticator);
         let known = match authorization(headers) {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
-                self.authenticator.authenticate_now(Some(token.trim()), self.anonymous)
+                logins.authenticate_now(Some(token.trim()), self.anonymous)
             }
             Some(_) => None,
-            None => self.authenticator.authenticate_now(query_token, self.anonymous),
+            None => logins.authenticate_now(query_token, self.anonymous),
         };
         let principal = match known {
             Some(principal) => principal,
             None => {
                 let credentials = credentials_of(headers, query_token);
                 let vhost = vhost.and_then(|name| Name::new(name).ok()).unwrap_or_else(|| self.vhost.clone());
-                let login = self.authenticator.authenticate(&credentials, self.anonymous);
+                let login = logins.authenticate(&credentials, self.anonymous);
                 LoginClient::in_vhost(vhost).scope(login).await?
             }
         };

@@ -2,8 +2,10 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use framegate_broker::BrokerError;
 use serde_json::json;
 
+use super::engine::engine_problem;
 use crate::session::LoginError;
 
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -12,6 +14,37 @@ const RETRY_AFTER_SECONDS: &str = "1";
 #[must_use]
 pub fn is_retryable(status: u16) -> bool {
     matches!(status, 408 | 429 | 500 | 502..=504)
+}
+
+/// Returns the status, the code and the seconds of `Retry-After` for an error of the broker.
+#[must_use]
+pub fn broker_problem(error: &BrokerError) -> (u16, &'static str, Option<u32>) {
+    match error {
+        BrokerError::NotFound { .. } => (404, "not_found", None),
+        BrokerError::UnknownDelivery => (404, "unknown_delivery", None),
+        BrokerError::Forbidden { .. } => (403, "forbidden", None),
+        BrokerError::Reserved { .. } => (403, "reserved", None),
+        BrokerError::Conflict => (409, "conflict", None),
+        BrokerError::Locked { .. } => (409, "locked", Some(1)),
+        BrokerError::InUse { .. } | BrokerError::NotEmpty { .. } => (409, "in_use", None),
+        BrokerError::Inequivalent { .. } => (409, "inequivalent", None),
+        BrokerError::ConsumerExists => (409, "exists", None),
+        BrokerError::QueueFull { .. } => (429, "queue_full", Some(1)),
+        BrokerError::Limit { .. } => (429, "limit", Some(5)),
+        BrokerError::TooLarge { .. } => (413, "too_large", None),
+        BrokerError::SchemaViolation { .. } => (400, "schema_violation", None),
+        BrokerError::Invalid { .. } => (400, "bad_request", None),
+        BrokerError::NotSupported { .. } => (501, "not_implemented", None),
+        BrokerError::Blocked { .. } => (503, "held", Some(5)),
+        BrokerError::Stopping => (503, "draining", Some(5)),
+        BrokerError::Interrupted => (503, "interrupted", Some(1)),
+        BrokerError::StorageFailed => (503, "storage_failed", Some(30)),
+        BrokerError::Engine { failure, .. } => {
+            let (status, code) = engine_problem(*failure);
+            (status.as_u16(), code, status.is_server_error().then_some(5))
+        }
+        _ => (500, "internal", None),
+    }
 }
 
 /// Builds an error response from a stable snake_case `code` and a human-readable `detail`.

@@ -42,6 +42,12 @@ impl Protocol {
         self.check_listener
     }
 
+    /// Returns whether the protocol has declared [`anonymous_routes`](Self::anonymous_routes).
+    #[must_use]
+    pub fn has_anonymous_routes(&self) -> bool {
+        self.has_anonymous_routes
+    }
+
     /// Returns the settings for [`SessionContext`], which lack the keys that only the server knows.
     #[must_use]
     pub fn session_settings(&self, section: &Arc<Value>) -> Arc<Value> {

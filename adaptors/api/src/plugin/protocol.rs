@@ -80,6 +80,7 @@ pub struct Protocol {
     pub(super) import: Option<Importer>,
     pub(super) reloadable: &'static [&'static str],
     pub(super) spelling: Option<fn(&str) -> String>,
+    pub(super) has_anonymous_routes: bool,
     pub(crate) has_login_packet: bool,
     pub(super) config_import: Option<ConfigImport>,
     pub(super) broker_hooks: BrokerHooks,
@@ -110,6 +111,7 @@ impl Protocol {
             import: None,
             reloadable: &[],
             spelling: None,
+            has_anonymous_routes: false,
             has_login_packet: false,
             config_import: None,
             broker_hooks: BrokerHooks::NONE,
@@ -215,9 +217,16 @@ impl Protocol {
 
     /// Starts a background task once for each TCP listener, after all listeners are bound.
     ///
-    /// `start` must not block, and the task must end when [`HttpContext::stopping`] becomes `true`.
+    /// `start` must not block, and the task must end when [`HttpContext::stopping`] becomes `true`. The task
+    /// [publishes](HttpContext::publish) as the listener's user. In a cluster, it runs on the owner of the listener's vhost.
     pub const fn task(self, start: fn(&HttpContext)) -> Self {
         Self { task: Some(start), ..self }
+    }
+
+    /// Lets operators give the protocol's own HTTP listeners an `anonymous_user`, as whom its routes
+    /// [publish](HttpContext::publish). [`register_protocol!`](crate::register_protocol) always does so.
+    pub const fn anonymous_routes(self) -> Self {
+        Self { has_anonymous_routes: true, ..self }
     }
 
     /// Declares routes that web pages of any origin may call.

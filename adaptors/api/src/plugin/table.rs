@@ -112,6 +112,11 @@ pub fn protocols() -> Result<Vec<&'static Protocol>, RegistryError> {
     Ok(active().collect())
 }
 
+/// Iterates over the protocols that do not come with framegate, in name order.
+pub fn outside_protocols() -> impl Iterator<Item = &'static Protocol> {
+    active().filter(|protocol| !protocol.is_bundled())
+}
+
 /// Returns each bundled protocol that is replaced, with the name of the plugin that replaces it.
 #[must_use]
 pub fn replaced_protocols() -> &'static [(&'static Protocol, &'static str)] {

@@ -55,6 +55,7 @@ pub(crate) mod constructors;
 mod event;
 mod flush;
 mod group;
+mod http_context;
 mod input;
 mod opening;
 mod options;

@@ -75,6 +75,7 @@ macro_rules! register_protocol {
                 $crate::Protocol::new($name, MOUNTS)
                     $(.check(|section| $crate::simple::read_settings::<$settings>(section).map(|_| ())))?
                     $(.listener_settings($listener_settings))?
+                    .anonymous_routes()
                     .adaptor(|| $crate::internal::simple_adaptor($name))
             }
         };

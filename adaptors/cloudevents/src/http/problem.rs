@@ -6,8 +6,9 @@
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
+use framegate_adaptor_api::http::is_retryable;
 use framegate_adaptor_api::http::origin::ANONYMOUS_READER;
-use framegate_adaptor_api::http::{engine_problem, is_retryable};
+use framegate_adaptor_api::internal::broker_problem;
 use framegate_adaptor_api::session::{LoginError, TokenFault};
 use framegate_broker::BrokerError;
 use serde_json::{Map, Value, json};
@@ -121,32 +122,7 @@ impl From<BrokerError> for Problem {
                 ..LoginError::Required.into()
             };
         }
-        let (status, code, retry_after_s) = match &error {
-            BrokerError::NotFound { .. } => (404, "not_found", None),
-            BrokerError::UnknownDelivery => (404, "unknown_delivery", None),
-            BrokerError::Forbidden { .. } => (403, "forbidden", None),
-            BrokerError::Reserved { .. } => (403, "reserved", None),
-            BrokerError::Conflict => (409, "conflict", None),
-            BrokerError::Locked { .. } => (409, "locked", Some(1)),
-            BrokerError::InUse { .. } | BrokerError::NotEmpty { .. } => (409, "in_use", None),
-            BrokerError::Inequivalent { .. } => (409, "inequivalent", None),
-            BrokerError::ConsumerExists => (409, "exists", None),
-            BrokerError::QueueFull { .. } => (429, "queue_full", Some(1)),
-            BrokerError::Limit { .. } => (429, "limit", Some(5)),
-            BrokerError::TooLarge { .. } => (413, "too_large", None),
-            BrokerError::SchemaViolation { .. } => (400, "schema_violation", None),
-            BrokerError::Invalid { .. } => (400, "bad_request", None),
-            BrokerError::NotSupported { .. } => (501, "not_implemented", None),
-            BrokerError::Blocked { .. } => (503, "held", Some(5)),
-            BrokerError::Stopping => (503, "draining", Some(5)),
-            BrokerError::Interrupted => (503, "interrupted", Some(1)),
-            BrokerError::StorageFailed => (503, "storage_failed", Some(30)),
-            BrokerError::Engine { failure, .. } => {
-                let (status, code) = engine_problem(*failure);
-                (status.as_u16(), code, status.is_server_error().then_some(5))
-            }
-            _ => (500, "internal", None),
-        };
+        let (status, code, retry_after_s) = broker_problem(&error);
         let challenge = (status == 403).then_some("Bearer realm=\"framegate\", error=\"insufficient_scope\"");
         Self { retry_after_s, challenge, ..Self::new(status, code, error.to_string()) }
     }

@@ -379,6 +379,7 @@ mod tests {
             settings: Arc::default(),
             message_bytes_max: 1 << 20,
             stopping: watch::channel(false).1,
+            listener: Arc::default(),
             listeners: Arc::default(),
             views: Views::default(),
         }))

@@ -1,20 +1,16 @@
 //! Publishes syslog messages to a topic. They arrive over TCP (RFC 6587), or with `POST /messages`.
 
-use std::fmt::Display;
-
 use framegate_adaptor_api::axum::body::Body;
 use framegate_adaptor_api::axum::extract::State;
 use framegate_adaptor_api::axum::http::{HeaderMap, StatusCode};
 use framegate_adaptor_api::axum::{Router, routing};
-use framegate_adaptor_api::broker::BrokerError;
 use framegate_adaptor_api::prelude::*;
 use framegate_adaptor_api::serde::{Deserialize, Deserializer, de};
-use framegate_adaptor_api::simple::read_settings;
-use framegate_adaptor_api::{HttpContext, WireField, read_body};
 
 register_protocol!(Syslog, name: "syslog", tcp: 5514, http: 5580, routes: routes, settings: Settings);
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
+const TEXT: &[(&str, &str)] = &[("datacontenttype", "text/plain")];
 
 /// The section `[protocols.syslog]`.
 #[derive(Deserialize)]
@@ -59,8 +55,7 @@ impl SimpleProtocol for Syslog {
             b'<' => input.until_or_end(b'\n')?,
             _ => return Err("a syslog message starts with its length or with '<'".into()),
         };
-        let attributes = &[("datacontenttype", "text/plain")];
-        commands.push(Command::Publish { topic: &self.settings.topic, body, attributes }, ());
+        commands.push(Command::publish(&self.settings.topic, body).attributes(TEXT), ());
         Ok(())
     }
 
@@ -76,27 +71,18 @@ async fn publish(
     State(context): State<HttpContext>,
     headers: HeaderMap,
     body: Body,
-) -> Result<StatusCode, (StatusCode, String)> {
+) -> Result<StatusCode, HttpError> {
     // Log in first, so that the server buffers no body for an unknown client.
-    let client = context.client(&headers, None).await.map_err(refuse(StatusCode::UNAUTHORIZED))?;
-    let body = read_body(&headers, body, BODY_BYTES_MAX, &context.budget).await;
-    let body = body.map_err(refuse(StatusCode::BAD_REQUEST))?;
-
-    let misconfigured = StatusCode::INTERNAL_SERVER_ERROR;
-    let settings: Settings = read_settings(&context.settings).map_err(refuse(misconfigured))?;
-    let topic = Name::topic(&settings.topic).map_err(refuse(misconfigured))?;
-    let message = {
-        let fields = [("datacontenttype", WireField::Text("text/plain"))];
-        let wire = WireRef::new(b"", &body).with_fields(&fields);
-        context.adaptors.resolve("syslog").decode(wire).map_err(refuse(StatusCode::BAD_REQUEST))?
-    };
-    match client.publish(message.into_topic_publish(topic)).await {
-        Ok(_) => Ok(StatusCode::ACCEPTED),
-        Err(error @ BrokerError::Forbidden { .. }) => Err((StatusCode::FORBIDDEN, error.to_string())),
-        Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
+    let client = context.client(&headers, None).await?;
+    let body = context.body(&headers, body, BODY_BYTES_MAX).await?;
+    let Settings { topic } = context.settings()?;
+    if body.is_empty() {
+        return Err(context.refuse(&topic, StatusCode::BAD_REQUEST, "has no message"));
     }
-}
-
-fn refuse<E: Display>(status: StatusCode) -> impl FnOnce(E) -> (StatusCode, String) {
-    move |error| (status, error.to_string())
+    let mut command = Command::publish(&topic, &body).attributes(TEXT);
+    if let Some(key) = headers.get("idempotency-key") {
+        command = command.once(key.as_bytes());
+    }
+    context.publish_as(&client, command).await?;
+    Ok(StatusCode::ACCEPTED)
 }

@@ -20,6 +20,19 @@ impl Broker {
         let incident = Incident::new(vhost, input.reason, Place::Vhost, "");
         self.shared().report(&Incident { client, detail: &input.detail, count: input.count, ..incident });
     }
+
+    /// Like [`Self::report_refusal`], for a refusal that concerns the messages to one exchange and key.
+    pub fn report_refusal_at(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        error: &BrokerError,
+        exchange: &Name,
+        key: &Name,
+    ) {
+        let subject = Subject::of_address(exchange, key.clone());
+        self.shared().report_refusal(principal, vhost, error, Some(&subject));
+    }
 }
 
 impl Admin<'_> {

@@ -57,6 +57,7 @@ impl Shard {
             settings: Arc::default(),
             message_bytes_max: 1 << 20,
             stopping: watch::channel(false).1,
+            listener: Arc::default(),
             listeners: Arc::new(OnceLock::new()),
             views: Views::default(),
         });

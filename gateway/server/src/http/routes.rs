@@ -56,7 +56,9 @@ pub(crate) fn build_routes(
         let context = HttpContext { settings: node.settings(protocol, plan.name), ..context_of(protocol) };
         direct.extend(VhostRoutes::find(mount.name).and_then(|routes| routes.build_direct(&context)));
         let routes = match mount.serve {
-            Serve::Http(routes) | Serve::Site(routes) if has_vhost => Some(routes(&context)),
+            Serve::Http(routes) | Serve::Site(routes) if has_vhost => {
+                Some(routes(&anonymous_user::context(context, protocol, plan)))
+            }
             Serve::WebSocket { .. } => {
                 // The session driver reports failed logins itself.
                 let authenticator = anonymous_user::authenticator(node.users.clone(), plan);

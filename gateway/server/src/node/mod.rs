@@ -126,6 +126,7 @@ impl Node {
             settings: Arc::default(),
             message_bytes_max: self.config.limits.message_bytes_max,
             stopping,
+            listener: Arc::default(),
             listeners: Arc::new(OnceLock::from(self.addresses.clone())),
             views: Views::default(),
         }

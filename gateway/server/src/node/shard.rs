@@ -24,7 +24,7 @@ use crate::engines;
 use crate::exit::FatalError;
 use crate::http::{Routes, ShardFence, build_routes};
 use crate::link::FLUSH_TIMEOUT;
-use crate::listeners::{ListenerKind, StreamServer};
+use crate::listeners::{ListenerKind, StreamServer, anonymous_user};
 use crate::rolling::start_routes;
 use crate::shutdown::{blocking, until_signalled};
 
@@ -316,7 +316,7 @@ fn start_services(
             ListenerKind::Stream { protocol, open } => {
                 let context = HttpContext { settings: node.session_settings(protocol, plan.name), ..context };
                 if has_vhost {
-                    start_task(protocol, &context);
+                    start_task(protocol, &anonymous_user::context(context.clone(), protocol, plan));
                 }
                 Service::Stream(StreamServer::new(protocol, open, context, listener))
             }

@@ -130,7 +130,15 @@ fn typed_plugin_settings_and_anonymous_users_are_checked() {
         ("protocols.syslog.topic = 1", "topic: invalid type, expected a string"),
         ("protocols.syslog.topic = 'logs.*'", "has a wildcard"),
         ("listeners.messagex.anonymous_user = 'devcies'\nauth.users = [{ name = 'devices' }]", "devcies"),
-        ("listeners.http.anonymous_user = 'a'", "applies only to TCP protocols"),
+        ("listeners.http.anonymous_user = 'a'", "applies only to TCP and UDP protocols"),
+        (
+            "listeners.cloudevents = { addr = '127.0.0.1:0', anonymous_user = 'a' }",
+            "HTTP listeners of plugins",
+        ),
+        (
+            "listeners.eventmesh-admin = { addr = '127.0.0.1:0', anonymous_user = 'a' }",
+            "HTTP listeners of plugins",
+        ),
         ("listeners.mqtt-ws.anonymous_user = 'a'", "that have an addr"),
         ("listeners.mqtt.ignore_wrong_credentials = true", "needs anonymous_user"),
     ] {

@@ -42,6 +42,7 @@ fn with_socket(test: impl FnOnce(WebSocket<TcpStream>)) {
         settings: session.settings,
         message_bytes_max: session.message_bytes_max,
         stopping: deps.stop,
+        listener: Arc::default(),
         listeners: Arc::default(),
         views: Views::default(),
     };
