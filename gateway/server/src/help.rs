@@ -1,6 +1,9 @@
-//! Groups the commands in `--help`, which clap cannot do, and adds examples.
+//! Groups the commands in `--help`, which clap cannot do, and adds examples. Adds the plugins to `--version`.
+
+use std::sync::LazyLock;
 
 use clap::{Command, CommandFactory as _};
+use framegate_adaptor_api::internal::outside_protocols;
 
 use crate::cli::Cli;
 
@@ -54,6 +57,17 @@ const EXAMPLES: [(&str, &[&str]); 14] = [
     ("users", &["add admin --tag administrator --all --vhost '*' --new-password-file password.txt"]),
 ];
 
+/// Scripts read the first line, so the plugins follow it.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let version = env!("CARGO_PKG_VERSION");
+    let plugins = Vec::from_iter(outside_protocols().map(|protocol| protocol.name));
+    if plugins.is_empty() {
+        version.to_owned()
+    } else {
+        format!("{version}\nplugins: {}", plugins.join(", "))
+    }
+});
+
 /// Returns the command line's definition with its help pages.
 pub(crate) fn command() -> Command {
     let mut cli = Cli::command();
@@ -67,7 +81,7 @@ pub(crate) fn command() -> Command {
         cli = cli
             .mut_subcommand(name, |command| command.after_help(format!("Examples:\n{}", lines.join("\n"))));
     }
-    cli.help_template(template).after_help(OVERVIEW_EXAMPLES)
+    cli.version(VERSION.as_str()).help_template(template).after_help(OVERVIEW_EXAMPLES)
 }
 
 fn list_commands(cli: &Command) -> String {

@@ -38,11 +38,16 @@ fn startup_log_names_the_console_and_warns_of_a_debug_build() {
 }
 
 #[test]
-fn version_is_the_newest_entry_of_the_changelog() {
+fn version_is_the_newest_entry_of_the_changelog_and_names_only_outside_plugins() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let newest = include_str!("../../../../CHANGELOG.md").lines().find_map(|line| line.strip_prefix("## "));
     let version = newest.and_then(|heading| heading.split(' ').next()).expect("a version heading");
-    assert_eq!(run(&["--version"], &[], dir.path()).1, format!("framegate {version}\n"));
+    let output = run(&["--version"], &[], dir.path()).1;
+    let plugins = output.strip_prefix(&format!("framegate {version}\nplugins: ")).expect(&output);
+    let plugins = Vec::from_iter(plugins.trim_end().split(", "));
+    assert!(plugins.contains(&"lines") && plugins.contains(&"syslog"), "{output}");
+    let adaptors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../adaptors");
+    assert!(!plugins.iter().any(|name| adaptors.join(name).exists()), "{output}");
 }
 
 #[test]
