@@ -104,6 +104,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
             "framegate-eventmesh",
             "framegate-management",
             "framegate-pusher",
+            "framegate-socket",
             "framegate-storage-rocketmq",
         ],
     ),
@@ -163,7 +164,7 @@ fn only_one_version_of_each_crate_is_built() {
 }
 
 /// The budget of the default build, including build dependencies. Raise it only with a reason in the commit message.
-const CRATES_MAX: usize = 291;
+const CRATES_MAX: usize = 292;
 
 #[test]
 fn the_default_build_stays_within_its_budget_of_crates() {

@@ -134,7 +134,11 @@ fn core_crates_do_not_mention_protocols() {
             .iter()
             .any(|module| file.starts_with(&format!("adaptors/api/src/{module}/")));
         let names = protocols.iter().map(|protocol| protocol.name);
-        let names: Vec<_> = names.filter(|name| !(is_mapping && *name == "cloudevents")).collect();
+        let names = names.filter(|name| !(is_mapping && *name == "cloudevents"));
+        // `socket` is also an ordinary word, so only the protocol's longer names can be searched for.
+        let socket =
+            ["socket-udp", "socket-http", "framegate_socket", "framegate.socket", "protocols.socket"];
+        let names: Vec<_> = names.filter(|name| *name != "socket").chain(socket).collect();
         found.extend(mentions(&file, &fs::read_to_string(&path).expect("source"), &names));
     }
     assert!(found.is_empty(), "core code mentions protocols: {found:#?}");

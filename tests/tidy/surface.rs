@@ -1,8 +1,10 @@
-//! Checks that few public items are hidden, and that none is kept under an old name.
+//! Checks that few public items are hidden, that none is kept under an old name, and that the visible ones suffice for a protocol.
 
 use regex_lite::Regex;
 
 use crate::conventions::sources;
+use crate::syntax::{Words, parse};
+use crate::workspace::packages;
 
 const HIDDEN_MAX: usize = 29;
 
@@ -45,5 +47,24 @@ fn attributes_and_modules_are_found_but_not_comments() {
         (OLD_NAME, "#[serde(alias = \"b\")]", false),
     ] {
         assert_eq!(Regex::new(pattern).expect("regex").is_match(line), is_found, "{line}");
+    }
+}
+
+/// `adaptors/socket` shows what a plugin from outside the repository can do.
+#[test]
+fn the_socket_protocol_uses_only_the_public_plugin_api() {
+    let packages = packages();
+    let socket = packages.values().find(|package| package.name == "framegate-socket").expect("the crate");
+    let own = socket.dependencies.iter().filter(|name| name.starts_with("framegate"));
+    assert_eq!(Vec::from_iter(own), ["framegate-adaptor-api"]);
+
+    let files = Vec::from_iter(sources().filter(|(name, _)| name.starts_with("adaptors/socket/src/")));
+    assert!(!files.is_empty());
+    for (name, source) in files {
+        let Words { identifiers, .. } = Words::of(&parse(&name, &source));
+        // The hidden methods of `Protocol` are out of reach as long as the macro builds it.
+        for hidden in ["internal", "Protocol"] {
+            assert!(!identifiers.iter().any(|word| word == hidden), "{name} uses `{hidden}`");
+        }
     }
 }

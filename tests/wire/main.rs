@@ -40,6 +40,7 @@ mod schemas;
 mod shards;
 mod shutdown;
 mod simple;
+mod socket;
 mod stomp;
 mod storage;
 mod tls;

@@ -26,7 +26,7 @@ fn output_does_not_depend_on_input_fragmentation() {
     let inputs = vec![[b"AMQP\x03\x01\0\0", sasl, b"AMQP\0\x01\0\0", frames].concat()];
     let mut protocols = protocols().expect("the protocol is registered");
     protocols.retain(|protocol| protocol.name == "amqp");
-    compliance::check_sessions(&protocols, &[Transcripts { listener: "amqp", inputs }]).assert();
+    compliance::check_sessions(&protocols, &[Transcripts::new("amqp", inputs)]).assert();
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
+use axum::extract::ConnectInfo;
 use framegate_adaptor_api::connections;
 use framegate_adaptor_api::internal::{
     DriverDeps, DriverMetrics, broker_hooks, drive_datagrams, drive_stream, protocols,
@@ -21,7 +22,7 @@ use framegate_adaptor_api::testing::session_context;
 use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, Serve, Session};
 use framegate_broker::{Broker, Config, Name, Principal, Query, Request};
 use framegate_storage_memory::MemoryStore;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, WriteHalf};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
@@ -141,6 +142,8 @@ impl Gateway {
         let mut mounts = protocols().expect("registry is valid").into_iter().flat_map(|plugin| plugin.mounts);
         let mount = mounts.find(|mount| mount.name.as_bytes() == name)?;
         if !self.endpoints.contains_key(mount.name) {
+            self.session.settings = Arc::new(settings_of(mount.name));
+            self.http.settings = Arc::clone(&self.session.settings);
             let endpoint = match mount.serve {
                 Serve::Stream(open) => self.connect(open(&self.session)),
                 Serve::Datagram(open) => {
@@ -159,7 +162,9 @@ impl Gateway {
         match self.endpoints.get_mut(mount.name)? {
             Endpoint::Stream(writer) => writer.write_all(&add_framing(mount.name, payload)).await.ok(),
             Endpoint::Http(router) => {
-                let response = router.clone().oneshot(parse_request(payload)?);
+                let mut request = parse_request(payload)?;
+                request.extensions_mut().insert(ConnectInfo(self.session.peer));
+                let response = router.clone().oneshot(request);
                 let responded = Arc::clone(&self.responded);
                 // Long polls and event streams stay open while later parts are sent.
                 self.tasks.spawn(async move {
@@ -238,6 +243,16 @@ impl Gateway {
         self.http.broker.stop().await.expect("stop broker");
         framegate_broker::inspect(&self.store).expect("replay log");
         self.responded.load(Ordering::Relaxed)
+    }
+}
+
+/// Returns the settings of a mount that has no defaults.
+fn settings_of(mount: &str) -> Value {
+    match mount {
+        "socket" => json!({"topic": "t", "answer": "OK", "connection_topic": "t"}),
+        "socket-udp" => json!({"topic": "t", "answer": "OK", "framing": "lines", "replies": true}),
+        "socket-http" => json!({"topic": "t", "signature": "github", "secret": "secret"}),
+        _ => Value::Null,
     }
 }
 

@@ -9,3 +9,4 @@ pub mod gateway;
 mod input;
 pub mod journal;
 pub mod records;
+pub mod socket;

@@ -88,7 +88,7 @@ fn key_row(key: &str, value: &str, comment: &str) -> String {
 fn the_page_matches_the_template() {
     let title = regex("^--- (.+) ---$");
     let key = regex("^([a-z_.]+) = (.+)$");
-    let chosen_name = regex(r"^\[(listeners|engines)\.[\w-]+");
+    let chosen_name = regex(r"^\[(listeners|engines|protocols\.socket)\.[\w-]+");
     let template = read("deploy/framegate.toml");
     let defaults = defaults();
     let mut text = String::new();

@@ -22,6 +22,7 @@ mod pusher;
 mod rabbitmq;
 mod replies;
 mod scopes;
+mod socket;
 mod table;
 mod topic_exchange;
 mod topic_rules;

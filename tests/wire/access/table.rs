@@ -41,9 +41,12 @@ pub(super) enum Waiting {
     Download,
 }
 
-/// Returns the rows of the protocols whose clients log in. `pusher.rs` sends the others.
+/// Returns the rows of the protocols whose clients log in. `pusher.rs` and `socket.rs` send the others.
 pub(super) fn rows() -> Vec<Row> {
-    all_rows().into_iter().filter(|row| row.transport != "pusher").collect()
+    all_rows()
+        .into_iter()
+        .filter(|row| row.transport != "pusher" && !row.transport.starts_with("socket"))
+        .collect()
 }
 
 /// Parses the table. A line in square brackets selects the transport, and one that ends in a colon the

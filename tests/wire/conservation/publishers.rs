@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 
 use super::ledger::Kind::{self, Jobs, Queue, Topic};
 use super::ledger::{Id, Place};
-use super::server::{Login, Refusal, accepted_if};
+use super::server::{Login, Refusal, accepted_if, socket_listener};
+use super::world::pool;
+use crate::socket;
 
 type Send = fn(Login<'_>, &Place, Id) -> Result<(), Refusal>;
 
@@ -22,16 +24,27 @@ pub(super) struct Publisher {
     pub(super) creates: &'static [Kind],
     /// Whether the server recognizes a message that is sent again.
     pub(super) deduplicates: bool,
+    /// Whether its topics are configured, so that it reaches only those of the pool.
+    is_configured: bool,
     pub(super) send: Send,
 }
 
 impl Publisher {
     const fn new(name: &'static str, reaches: &'static [Kind], creates: &'static [Kind], send: Send) -> Self {
-        Self { name, reaches, creates, deduplicates: false, send }
+        Self { name, reaches, creates, deduplicates: false, is_configured: false, send }
     }
 
     const fn deduplicating(self) -> Self {
         Self { deduplicates: true, ..self }
+    }
+
+    const fn configured(self) -> Self {
+        Self { is_configured: true, ..self }
+    }
+
+    /// Returns whether it can publish to a place that may be outside the pool.
+    pub(super) fn suits(&self, place: &Place) -> bool {
+        self.reaches.contains(&place.kind) && (!self.is_configured || pool().contains(place))
     }
 }
 
@@ -56,6 +69,8 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("mqtt/qos-1", &[Topic], &[], mqtt_qos_1),
     Publisher::new("mqtt/qos-2", &[Topic], &[], mqtt_qos_2),
     Publisher::new("pusher/http", &[Topic], &[Topic], pusher),
+    Publisher::new("socket/http", &[Topic], &[], socket_http).configured(),
+    Publisher::new("socket/tcp", &[Topic], &[], socket_tcp).configured(),
     Publisher::new("stateful/commit", &[Queue, Jobs], &[], stateful),
     Publisher::new("stomp/tcp", ANY, &[Queue, Topic], stomp),
 ];
@@ -180,6 +195,17 @@ fn pusher(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let event = json!({"name": "test", "channel": place.name, "data": id.body()});
     let response = api(login.gateway, "POST", "/events", &[], &event.to_string());
     accepted_if(response.status == 200, response.text())
+}
+
+fn socket_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let client = login.gateway.http_on(&socket_listener("socket-http", place));
+    let response = socket::github(client, "current", &id.0.to_string(), &id.body());
+    accepted_if(response.status == 200, response.text())
+}
+
+fn socket_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let answer = socket::send(login.gateway, &socket_listener("socket", place), id.body().as_bytes());
+    accepted_if(answer == b"OK\n", answer)
 }
 
 fn lines(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

@@ -12,7 +12,9 @@ use harness::{Gateway, Options, http, pusher};
 use serde_json::Value;
 
 use super::ledger::{Id, Kind, Place};
+use super::world::pool;
 use crate::access::fixture::JWT_SECRET;
+use crate::socket;
 
 /// May do everything. Each user's name is also the password and the token.
 pub(crate) const ROOT: &str = "root";
@@ -53,6 +55,11 @@ pub(crate) fn accepted_if(accepted: bool, reply: impl std::fmt::Debug) -> Result
     if accepted { Ok(()) } else { Err(format!("{reply:?}")) }
 }
 
+/// Returns the name of the listener of this kind that publishes to a topic of the pool.
+pub(super) fn socket_listener(kind: &str, topic: &Place) -> String {
+    format!("{kind}-{}", topic.name.replace('.', "-"))
+}
+
 pub(crate) struct Server {
     /// It is absent only during a restart.
     gateway: Option<Gateway>,
@@ -71,6 +78,14 @@ impl Server {
              keys = [{{ algorithm = 'HS256', secret = '{JWT_SECRET}' }}]\n"
         ));
         options = options.config(&pusher::options("topic_prefix = ''\n").config);
+        for topic in pool().iter().filter(|place| place.is_topic()) {
+            for (kind, settings) in [("socket", "answer = 'OK'"), ("socket-http", socket::GITHUB)] {
+                let name = socket_listener(kind, topic);
+                let user = format!("anonymous_user = '{ROOT}'");
+                let settings = format!("topic = '{}'\n{settings}", topic.name);
+                options = options.config(&socket::listener(&name, kind, &user, &settings));
+            }
+        }
         let collector = Receiver::start();
         options = options.env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &collector.url());
         let shop = r"shop\..*";

@@ -103,7 +103,7 @@ impl World {
     }
 
     pub(super) fn publisher(&mut self, place: &Place) -> &'static Publisher {
-        self.pick(PUBLISHERS.iter().filter(|publisher| publisher.reaches.contains(&place.kind)))
+        self.pick(PUBLISHERS.iter().filter(|publisher| publisher.suits(place)))
     }
 
     pub(super) fn next_id(&mut self) -> Id {

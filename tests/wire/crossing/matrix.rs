@@ -36,6 +36,8 @@ fn every_registered_protocol_is_in_the_matrix() {
         protocols.iter().map(|p| p.name).filter(|name| !harness::lines::EXAMPLES.contains(name)).collect();
     // AMQP 1.0 has its own adaptor, but shares the registration of `amqp`.
     registered.insert("amqp10");
+    // Its clients can neither choose a topic nor subscribe. `tests/wire/socket` checks what crosses.
+    registered.remove("socket");
     assert_eq!(covered, registered, "each protocol needs a publisher and a consumer in harness/peers.rs");
     for protocol in registered {
         assert!(

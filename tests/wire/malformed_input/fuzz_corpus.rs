@@ -48,6 +48,11 @@ fn http_corpus_replays() {
 }
 
 #[test]
+fn socket_corpus_replays() {
+    replay("socket", targets::socket::run);
+}
+
+#[test]
 fn records_corpus_replays() {
     replay("records", targets::records::run);
 }

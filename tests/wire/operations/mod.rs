@@ -2,7 +2,7 @@
 
 mod admin;
 mod backup;
-mod cli;
+pub(crate) mod cli;
 mod connections;
 pub(crate) mod identity;
 mod load_balancers;

@@ -194,7 +194,7 @@ fn output_does_not_depend_on_input_fragmentation() {
     let protocols: Vec<_> =
         protocols().expect("the protocol is registered").into_iter().filter(|p| p.name == "amqp").collect();
     let inputs = inputs.into_iter().map(|input: Vec<u8>| input.into_iter().take(1500).collect()).collect();
-    compliance::check_sessions(&protocols, &[Transcripts { listener: "amqp", inputs }]).assert();
+    compliance::check_sessions(&protocols, &[Transcripts::new("amqp", inputs)]).assert();
 }
 
 #[test]

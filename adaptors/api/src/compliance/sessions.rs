@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::mutation::mutate;
 use super::random::Random;
 use super::report::{Report, preview};
@@ -22,13 +24,20 @@ pub struct Transcripts {
     pub listener: &'static str,
     /// The whole input of one connection each, or one message for UDP and for WebSockets that are not byte streams.
     pub inputs: Vec<Vec<u8>>,
+    settings: Value,
 }
 
 impl Transcripts {
     /// Creates the samples of a listener.
     #[must_use]
     pub fn new(listener: &'static str, inputs: Vec<Vec<u8>>) -> Self {
-        Self { listener, inputs }
+        Self { listener, inputs, settings: Value::Null }
+    }
+
+    /// Sets the settings that the listener's sessions receive.
+    #[must_use]
+    pub fn with_settings(self, settings: Value) -> Self {
+        Self { settings, ..self }
     }
 }
 
@@ -60,16 +69,21 @@ impl Outcome {
 pub fn check_sessions(protocols: &[&Protocol], transcripts: &[Transcripts]) -> Report {
     let mut report = Report::default();
     let mounts = protocols.iter().flat_map(|plugin| plugin.mounts);
-    for mount in mounts.clone() {
-        let context = match session_context(mount.name, serde_json::Value::Null) {
+    let runs = mounts.clone().flat_map(|mount| {
+        let own: Vec<_> =
+            transcripts.iter().filter(|samples| samples.listener == mount.name).cloned().collect();
+        let all = if own.is_empty() { vec![Transcripts::new(mount.name, Vec::new())] } else { own };
+        all.into_iter().map(move |samples| (mount, samples))
+    });
+    for (mount, samples) in runs {
+        let context = match session_context(mount.name, samples.settings) {
             Ok(context) => context,
             Err(error) => {
                 report.check(false, || error.to_string());
                 return report;
             }
         };
-        let samples = transcripts.iter().filter(|t| t.listener == mount.name).flat_map(|t| &t.inputs);
-        let inputs = inputs(samples.cloned().collect());
+        let inputs = inputs(samples.inputs);
         match mount.serve {
             Serve::Stream(open) => {
                 let suite = Suite { listener: mount.name, open: &|| Some(open(&context)) };

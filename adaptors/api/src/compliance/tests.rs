@@ -154,7 +154,7 @@ fn check_echo(open: fn(&SessionContext) -> Box<dyn Session>) -> super::Report {
     let mounts = Box::leak(Box::new([mount]));
     let plugin = Protocol::new("echo", mounts);
     let inputs = vec![b"\0\0\0\x05hello\0\0\0\x05world".to_vec()];
-    check_sessions(&[&plugin], &[Transcripts { listener: "echo", inputs }])
+    check_sessions(&[&plugin], &[Transcripts::new("echo", inputs)])
 }
 
 #[test]

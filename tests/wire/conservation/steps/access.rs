@@ -15,9 +15,9 @@ fn restricted_users(kind: Kind) -> &'static [&'static str] {
     if matches!(kind, Kind::Topic | Kind::Group) { &[KEY_USER, NAME_USER] } else { &[NAME_USER] }
 }
 
-/// A Pusher client acts as its app, so it cannot log in as a restricted user.
+/// A Pusher client acts as its app, and a device as its listener's user, so neither can log in as a restricted user.
 fn has_login(transport: &str) -> bool {
-    !transport.starts_with("pusher/")
+    !transport.starts_with("pusher/") && !transport.starts_with("socket/")
 }
 
 /// Every publisher refuses what the user may not write. The audit then finds it nowhere.

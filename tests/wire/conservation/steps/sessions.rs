@@ -26,7 +26,7 @@ pub(super) fn wait_through_restart(world: &mut World) {
         client.disconnect();
         (connect, filter)
     });
-    let publishers = PUBLISHERS.iter().filter(|publisher| publisher.reaches.contains(&Kind::Topic));
+    let publishers = PUBLISHERS.iter().filter(|publisher| publisher.suits(&topic));
     let sent: Vec<Id> = publishers.map(|publisher| world.publish_with(publisher, &topic)).collect();
 
     let restarts: [fn(&mut World); 3] = [restarts::kill, restarts::stop, restarts::restore];
@@ -60,7 +60,7 @@ pub(super) fn cross_a_bridge(world: &mut World) {
         world.server.admin().post("/routes", route);
     }
     remote.signal(Signal::SIGSTOP);
-    let publishers = PUBLISHERS.iter().filter(|publisher| publisher.reaches.contains(&Kind::Topic));
+    let publishers = PUBLISHERS.iter().filter(|publisher| publisher.suits(&from));
     let sent: BTreeSet<Id> = publishers.map(|publisher| world.publish_with(publisher, &from)).collect();
 
     let restarts: [fn(&mut World); 3] = [restarts::kill, restarts::stop, restarts::restore];

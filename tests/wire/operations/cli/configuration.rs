@@ -5,7 +5,7 @@ use harness::gateway::run;
 use crate::tls::authority::{Authority, tls_setting};
 
 /// Runs `--check` on a file, and returns the effective configuration or the error.
-pub(super) fn check(file: impl AsRef<[u8]>, env: &[(&str, &str)], flags: &[&str]) -> Result<String, String> {
+pub(crate) fn check(file: impl AsRef<[u8]>, env: &[(&str, &str)], flags: &[&str]) -> Result<String, String> {
     let dir = tempfile::tempdir().expect("temporary directory");
     std::fs::write(dir.path().join("c.toml"), file).expect("the configuration");
     match run(&[&["--check", "--config", "c.toml"], flags].concat(), env, dir.path()) {

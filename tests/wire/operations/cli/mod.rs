@@ -1,7 +1,7 @@
 //! Tests of the management commands, the configuration's input forms, and its reference page.
 
 mod clients;
-mod configuration;
+pub(crate) mod configuration;
 mod help;
 mod identity;
 mod messages;

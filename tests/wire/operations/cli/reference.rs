@@ -46,6 +46,10 @@ fn collect_keys(path: &str, template: &str, plain: &Names, keys: &mut Names) {
     if NAMED_SECTIONS.contains(&path) {
         return collect_keys(&format!("{path}.NAME"), &template.replace('@', "{ NAME = @ }"), plain, keys);
     }
+    if path == "protocols.socket" {
+        let template = "listeners.NAME = { kind = 'socket', addr = 'off' }\nprotocols.socket.NAME = @";
+        return collect_keys("protocols.socket.NAME", template, plain, keys);
+    }
     let (children, template) =
         if plain.contains(path) { Default::default() } else { accepted_keys(template) };
     if children.is_empty() {
