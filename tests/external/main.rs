@@ -121,7 +121,7 @@ fn write_external_project(project: &Path, patch: &str) {
         manifest = manifest.replace(&path, packaged);
     }
     let mut main = fs::read_to_string(project.join("src/main.rs")).expect("source");
-    for name in ["lines", "marked", "packets", "replacement", "resp", "sequence", "stateful"] {
+    for name in ["lines", "marked", "packets", "replacement", "resp", "sequence", "stateful", "tracker"] {
         writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
         writeln!(main, "use {} as _;", name.replace('-', "_")).expect("write failed");
     }
@@ -149,6 +149,7 @@ fn write_external_project(project: &Path, patch: &str) {
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
     write_crate(project, "sequence", include_str!("../../docs/examples/sequence.rs"));
     write_crate(project, "stateful", include_str!("../harness/stateful.rs"));
+    write_crate(project, "tracker", include_str!("../../docs/examples/tracker.rs"));
     fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("copied");
 }
 

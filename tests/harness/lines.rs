@@ -5,8 +5,8 @@ use std::net::{Shutdown, TcpStream};
 
 use crate::wait::WAIT_MAX;
 
-/// The example plugins that the server under test links in addition to the product's protocols.
-pub const EXAMPLES: [&str; 4] = ["lines", "packets", "redis", "syslog"];
+/// The example plugins that the tests or their server link in addition to the product's protocols.
+pub const EXAMPLES: [&str; 5] = ["lines", "packets", "redis", "syslog", "tracker"];
 
 /// A connection that exchanges lines of text.
 pub struct Lines(BufReader<TcpStream>);

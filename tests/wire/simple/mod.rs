@@ -8,6 +8,7 @@ mod panics;
 mod redis;
 mod scripted;
 mod sequence;
+mod tracker;
 
 use harness::lines::Lines;
 use harness::{Gateway, Options};
