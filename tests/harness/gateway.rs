@@ -27,6 +27,7 @@ const TEST_FEATURES: &[&str] = &[
     "bystander",
     "lines",
     "packets",
+    "probe",
     "redis",
     "reversed",
     "sequence",

@@ -7,6 +7,7 @@ mod counting;
 mod lines;
 mod memory_engine;
 mod packets;
+mod probe;
 #[path = "../../docs/examples/redis.rs"]
 mod redis;
 mod refusing;

@@ -1,6 +1,7 @@
 //! The session behind `SimpleProtocol`, and the plugins in `docs/examples`.
 
 mod deployment;
+mod devices;
 mod examples;
 mod lines;
 mod mistakes;
@@ -8,6 +9,7 @@ mod panics;
 mod redis;
 mod scripted;
 mod sequence;
+mod timers;
 mod tracker;
 
 use harness::lines::Lines;

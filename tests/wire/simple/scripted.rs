@@ -97,6 +97,9 @@ impl SimpleProtocol for Careless {
                 drop(input.take(2));
             }
             b'm' => (0..2000).for_each(|_| commands.push(Command::Noop, kind)),
+            b'b' => commands.atomic(std::iter::repeat_with(|| Command::publish("t", b"")), kind),
+            b'n' => commands.atomic([], kind),
+            b'o' => commands.atomic([Command::publish("t", b"").once("1"), Command::publish("t", b"")], kind),
             b'r' => {
                 commands.push(Command::Publish { topic: "t", body: b"", attributes: &[("~a", "")] }, kind);
             }
@@ -122,6 +125,9 @@ fn the_mistakes_of_a_protocol_are_harmless_or_close_the_connection() {
         ("e..e..", ">ee", false),
         ("0", ">the protocol's parser read no input", true),
         ("m", ">a packet has more than 1024 commands", true),
+        ("b", ">a packet has more than 1024 commands", true),
+        ("n", ">n", false),
+        ("o", ">either all messages of a batch need the option once, or none", true),
         ("r", ">attribute: \"~a\" is reserved", true),
         ("f", ">two lines", true),
     ] {
