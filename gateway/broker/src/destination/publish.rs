@@ -130,7 +130,8 @@ pub(crate) fn resolve_publish(
         .map_err(|error| Refusal::of_publish(error, &publish))?;
     let topology = shared.topology.load();
     let address = Address::of(principal, &publish);
-    let resolver = Resolver { shared, topology: &topology, principal, vhost, address, from_engine: false };
+    let mut resolver =
+        Resolver { shared, topology: &topology, principal, vhost, address, from_engine: false };
     if publish.delay_by_exchange && publish.delay_ms > 0 {
         let exchange = topology.exchange(vhost, &publish.exchange);
         if !exchange.is_some_and(|e| matches!(e.kind, ExchangeKind::Delayed(_))) {
@@ -156,13 +157,32 @@ pub(crate) fn resolve_publish(
             .unwrap_or_default();
         resolver.resolve_relayed(&mut publish, &mut targets)
     } else {
-        resolver.resolve(&mut publish, &mut targets)
+        match resolver.resolve(&mut publish, &mut targets) {
+            // The queue's permission is enough. A refusal names it, because the default exchange grants every queue.
+            Err(BrokerError::Forbidden { kind: Kind::Exchange, .. })
+                if address == Address::Exchange && targets.is_empty() && names_a_queue(&publish) =>
+            {
+                resolver.address = Address::Queue { create: false };
+                resolver.resolve(&mut publish, &mut targets)
+            }
+            result => result,
+        }
     };
+    let address = resolver.address;
     let creation = creation.map_err(|error| Refusal::of_publish(error, &publish))?;
     Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons.into());
     let is_best_effort = !targets.external.is_empty() && !publish.persistent && principal.has_client_id();
     let source = if is_best_effort { MessageSource::BestEffort } else { MessageSource::Publish };
     Ok(RoutedPublish { deaths, source, relayed, ..RoutedPublish::new(publish, targets, address, creation) })
+}
+
+/// Returns whether a publish to the default exchange insists on the queue or stream that its key names. Protocols
+/// that imitate RabbitMQ never set both flags.
+fn names_a_queue(publish: &Publish) -> bool {
+    publish.exchange.is_empty()
+        && publish.needs_queue
+        && publish.mandatory
+        && matches!(&publish.keys[..], [key] if !key.is_empty())
 }
 
 /// Authorizes the targets of a publish again, which were found earlier than its current route.

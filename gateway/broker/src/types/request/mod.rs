@@ -144,7 +144,8 @@ pub struct Publish {
     /// What the first key names.
     pub kind: PublishKind,
     /// Whether to fail with `NotFound` if no queue matches. An enclosing atomic request fails too.
-    /// With `mandatory`, a topic, a subscriber or a delayed exchange also counts as a match.
+    /// With `mandatory`, a topic, a subscriber or a delayed exchange also counts as a match, and the permission on a
+    /// queue can replace that on the default exchange.
     pub needs_queue: bool,
     /// How the publish is confirmed.
     pub answer: Answer,
