@@ -221,18 +221,6 @@ impl Outbound {
         }
     }
 
-    /// Lists a packet that the session has refused among the recent problems, also before a login.
-    pub(crate) fn report_bad_input(&mut self, reason: Reason, detail: &str) {
-        let inputs = &mut self.extras.get_or_insert_default().bad_inputs;
-        match inputs.iter_mut().find(|input| input.reason == reason) {
-            Some(input) => {
-                input.count += 1;
-                detail.clone_into(&mut input.detail);
-            }
-            None => inputs.push(BadInput { reason, detail: detail.to_owned(), count: 1 }),
-        }
-    }
-
     pub(crate) fn take_bad_inputs(&mut self) -> Vec<BadInput> {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.bad_inputs)).unwrap_or_default()
     }
@@ -505,6 +493,18 @@ impl Outbound {
     pub fn report_refusal(&self, error: &BrokerError) {
         if let Some(account) = &self.account {
             account.check.report_refusal(error);
+        }
+    }
+
+    /// Lists a packet that the session has refused among the recent problems, also before a login.
+    pub fn report_bad_input(&mut self, reason: Reason, detail: &str) {
+        let inputs = &mut self.extras.get_or_insert_default().bad_inputs;
+        match inputs.iter_mut().find(|input| input.reason == reason) {
+            Some(input) => {
+                input.count += 1;
+                detail.clone_into(&mut input.detail);
+            }
+            None => inputs.push(BadInput { reason, detail: detail.to_owned(), count: 1 }),
         }
     }
 

@@ -14,7 +14,7 @@ use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId,
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 
-use super::target::{Target, publish_error};
+use super::target::{Target, publish_error, report_too_large};
 use super::{
     Accepted, Mode, PreparedEvent, PublishContext, Submission, batch_accepted, batch_error, mistakes,
     partial, prefers, read, with_position,
@@ -75,7 +75,8 @@ pub(crate) async fn read_request(
     // A limit of 0 discards a forbidden body without buffering it, so that the connection stays usable.
     let bytes_max = if permission.is_ok() { mode.bytes_max(&context.settings) } else { 0 };
     let body = body::read(&headers, body, bytes_max, &context.http.budget).await;
-    let body = permission.and(body)?;
+    let report = |problem: &Problem| report_too_large(client, target, problem);
+    let body = permission.and(body).inspect_err(report)?;
     let publish_context = PublishContext {
         codec: &context.codec,
         headers: &headers,
@@ -88,7 +89,10 @@ pub(crate) async fn read_request(
         now_ms: context.codec.state.calendar_now_ms(),
         settings: &context.settings,
     };
-    let submission = read(&publish_context, mode, body)?;
+    let submission = read(&publish_context, mode, body).inspect_err(report)?;
+    if let Submission::Batch(events) = &submission {
+        events.iter().filter_map(|event| event.as_ref().err()).for_each(report);
+    }
     Ok((headers, submission))
 }
 

@@ -1,6 +1,7 @@
 //! The destination of a publish: a topic, a queue or an exchange.
 
 use framegate_adaptor_api::{Client, Inbound};
+use framegate_broker::internal::{BadInput, Reason};
 use framegate_broker::{Access, Answer, BrokerError, Kind, Name, Publish};
 use framegate_frame::{Frame, FrameKind};
 
@@ -84,6 +85,22 @@ pub(super) fn publish_error(target: Option<&Target>, error: BrokerError) -> Prob
         }
         (_, error) => error.into(),
     }
+}
+
+/// Lists a publish that gets 413 without having reached the broker. A mirror leaves that to the owner, as below.
+pub(super) fn report_too_large(client: &Client, target: Option<&Target>, problem: &Problem) {
+    let Client { broker, principal, vhost } = client;
+    if problem.status != 413 || broker.is_running_mirror() {
+        return;
+    }
+    let detail = match target {
+        Some(Target::Topic(name)) => format!("topic '{name}': {}", problem.detail),
+        Some(Target::Queue(name)) => format!("queue '{name}': {}", problem.detail),
+        Some(Target::Exchange { name, .. }) => format!("exchange '{name}': {}", problem.detail),
+        None => problem.detail.clone(),
+    };
+    let input = BadInput { reason: Reason::TooLarge, detail, count: 1 };
+    broker.report_bad_input(vhost, "http", principal.name(), &input);
 }
 
 /// A mirror forwards a publish that it would refuse, and the owner then reports it.

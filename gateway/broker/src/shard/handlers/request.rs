@@ -217,6 +217,14 @@ fn refuse(shard: &mut Shard, to: AnswerTo, vhost: &Name, error: BrokerError, sub
     reply::gated(shard, to, Err(error));
 }
 
+/// A missing queue is no problem if a topic has its name, because protocols with streams then subscribe to that.
+#[cold]
+fn on_consumer_refused(shard: &Shard, vhost: &Name, queue: &Name, error: &BrokerError) {
+    if !matches!(error, BrokerError::NotFound { .. }) || topic::find(shard, vhost, queue).is_none() {
+        problems::on_refused(shard, vhost, error, Some(&Subject::of_queue(queue)));
+    }
+}
+
 /// Checks that a token is the connection's own, or that the user may consume from its queue or group. A refusal
 /// does not reveal that the token is valid.
 pub(super) fn authorize_token(
@@ -246,9 +254,8 @@ pub(super) fn handle(
     match request.into_inner() {
         Request::Consume(request) => {
             let key = (connection, request.consumer);
-            let subject = || Subject::of_queue(&request.queue);
             let result = define::resolve_queue(shard, connection, vhost, &request.queue)
-                .inspect_err(|error| problems::on_refused(shard, vhost, error, Some(&subject())))
+                .inspect_err(|error| on_consumer_refused(shard, vhost, &request.queue, error))
                 .and_then(|queue| consume::start(shard, connection, queue, &request));
             consume::reply_to_start(shard, to, key, result);
         }
