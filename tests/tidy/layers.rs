@@ -30,7 +30,7 @@ const SHARD: Layers<'_> = &[
 
 #[rustfmt::skip]
 const PLUGIN_API: Layers<'_> = &[
-    "close_code", "counter", "nearest", "task", "remote", "text", "time", "json", "msgpack", "store",
+    "close_code", "counter", "group", "nearest", "task", "remote", "text", "time", "json", "msgpack", "store",
     "codec connections driver http metadata payload plugin session sharding",
     "owner", "dedup", "adaptor", "state", "util", "webhook", "simple", "import", "internal", "prelude", "testing", "compliance",
 ];

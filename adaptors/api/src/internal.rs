@@ -9,6 +9,7 @@ pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
 pub use crate::driver::{
     DriverDeps, DriverMetrics, DropReason, LAST_OUTPUT_TIMEOUT, ServerSocket, drive_datagrams, drive_stream,
 };
+pub use crate::group::{WantedGroup, parse_distribution};
 pub use crate::http::endpoints::{Endpoint, Endpoints};
 pub use crate::http::link_leases::LinkLeases;
 pub use crate::http::listener::ListenerInfo;
@@ -24,7 +25,7 @@ pub use crate::json::array::read_array;
 pub use crate::json::object::read_members;
 pub use crate::nearest::nearest_name;
 pub use crate::payload::structured::is_structured;
-pub use crate::plugin::broker_hooks::{BrokerHooks, broker_hooks, route_hooks};
+pub use crate::plugin::broker_hooks::{BrokerHooks, EventFilter, broker_hooks, route_hooks};
 pub use crate::plugin::counters::{counter_help, server_counters};
 pub use crate::plugin::import::{ConfigImport, Importer, ReadText, config_imports, imports};
 pub use crate::plugin::mirror_channel::{MirrorChannel, receive_values, send_values};

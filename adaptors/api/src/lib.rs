@@ -73,6 +73,7 @@ pub mod connections;
 mod counter;
 mod dedup;
 mod driver;
+mod group;
 pub mod http;
 pub mod import;
 #[doc(hidden)]

@@ -73,6 +73,7 @@ submit_bundled! {
         .vhost_routes(&[http::VHOST_ROUTES])
         .broker_hooks(BrokerHooks {
             route_filter: Some(filter::route::compile),
+            event_filter: Some(filter::hook::parse),
             member_filter: Some(source::group::restore_filter),
             ..BrokerHooks::NONE
         })

@@ -5,16 +5,31 @@ use std::sync::Arc;
 use framegate_broker::routes::bridge::{BridgePlugin, Runner};
 use framegate_broker::routes::relay::RelayPlugin;
 use framegate_broker::routes::{Predicate, RouteHooks};
-use framegate_broker::{DeathHeaders, Filter, Hooks, JobResultCodec};
+use framegate_broker::{DeathHeaders, FeedEvent, Filter, Hooks, JobResultCodec, Name};
+use serde_json::Value;
 
 use super::registry::Adaptors;
+use super::state::ServerState;
 use super::table;
 use crate::http::client::HttpContext;
-use crate::payload::Converter;
+use crate::payload::{Accept, Converter};
 
 type CompileFilter = fn(&str, &Converter) -> Result<Predicate, String>;
+type ParseFilter = fn(&Value, Accept, &Adaptors, &ServerState) -> Result<Arc<dyn EventFilter>, String>;
 type RestoreFilter = fn(&str, &HttpContext) -> Option<Arc<dyn Filter>>;
 type Bridges = (&'static BridgePlugin, fn(&HttpContext) -> Runner);
+
+/// A subscriber's filter, in the language of HTTP subscriptions.
+pub trait EventFilter: std::fmt::Debug + Send + Sync {
+    /// Returns whether the subscriber receives the event.
+    fn matches(&self, event: &FeedEvent) -> bool;
+
+    /// Returns the same filter for a member of a group on `topic`, or `None` if it has no conditions.
+    ///
+    /// # Errors
+    /// Says why a group cannot have this filter.
+    fn for_group(&self, topic: &Name) -> Result<Option<Arc<dyn Filter>>, &'static str>;
+}
 
 /// What a protocol provides to the broker. Only one protocol should provide each hook.
 ///
@@ -28,6 +43,8 @@ pub struct BrokerHooks {
     pub job_results: Option<JobResultCodec>,
     /// Compiles the filter of a route.
     pub route_filter: Option<CompileFilter>,
+    /// Parses the filter of another protocol's subscriber. An error continues a sentence about the filter.
+    pub event_filter: Option<ParseFilter>,
     /// Rebuilds the [exported](Filter::export) filter of a group member that is connected to another node.
     pub member_filter: Option<RestoreFilter>,
     /// Runs relays.
@@ -42,6 +59,7 @@ impl BrokerHooks {
         deaths: None,
         job_results: None,
         route_filter: None,
+        event_filter: None,
         member_filter: None,
         relay: None,
         bridges: None,
@@ -55,6 +73,7 @@ impl BrokerHooks {
             deaths: linked().find_map(|hooks| hooks.deaths),
             job_results: linked().find_map(|hooks| hooks.job_results),
             route_filter: linked().find_map(|hooks| hooks.route_filter),
+            event_filter: linked().find_map(|hooks| hooks.event_filter),
             member_filter: linked().find_map(|hooks| hooks.member_filter),
             relay: linked().find_map(|hooks| hooks.relay),
             bridges: table::active().find_map(|protocol| protocol.broker_hooks.bridges),

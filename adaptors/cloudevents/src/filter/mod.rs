@@ -1,6 +1,7 @@
 //! Subscription filters in the dialects of the CloudEvents Subscriptions API. They examine attributes only.
 
 mod cesql;
+pub(crate) mod hook;
 pub(crate) mod route;
 mod view;
 

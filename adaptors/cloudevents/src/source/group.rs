@@ -1,18 +1,14 @@
 //! Consumer group membership. A group is created when its first member joins.
 //!
-//! A group that is created here has no attempt limit. Its delivery pauses 65,536 events after the oldest unsettled
-//! one. A member's filter implies the distribution `filtered`, and cannot use `sql`. The broker stores the first
-//! member's filter with the group, and refuses a member with another one.
+//! A member's filter cannot use `sql`. The broker stores the first member's filter with the group, and refuses a member
+//! with another one.
 
-use std::mem::discriminant;
 use std::sync::Arc;
 
+use framegate_adaptor_api::internal::{WantedGroup, parse_distribution};
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Client, Egress, HttpContext};
-use framegate_broker::{
-    BrokerError, Define, Distribution, Envelope, Filter, GroupSpec, GroupStart, KeySource, Kind, Member,
-    Name, Offset, Origin, Query as BrokerQuery, Reply, Request, Retry,
-};
+use framegate_broker::{BrokerError, Envelope, Filter, GroupStart, Member, Name, Offset, Origin};
 use framegate_frame::Frame;
 
 use crate::codec::Codec;
@@ -20,10 +16,9 @@ use crate::event::{Location, to_unix_ms};
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::limits::ACK_WAIT;
 
-/// The attribute by which a sticky group assigns events to members.
-const PARTITION_KEY: &str = "partitionkey";
+/// Why a group refuses a filter. The shard evaluates it, and the cost of CESQL depends on the event.
+pub(crate) const NO_SQL: &str = "cannot use the sql dialect in a consumer group";
 
 /// The values that [`parse_start`] accepts, for error messages.
 pub(crate) const START_POSITIONS: &str = "latest, earliest, offset:N or an RFC 3339 time";
@@ -31,14 +26,9 @@ pub(crate) const START_POSITIONS: &str = "latest, earliest, offset:N or an RFC 3
 /// A client's request to join a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Membership {
-    pub(crate) topic: Name,
-    pub(crate) group: Name,
+    pub(crate) group: WantedGroup,
     /// In a sticky group, a member that reconnects under the same name gets the same keys.
     member: Option<Name>,
-    /// Applies only if the group is created.
-    start: GroupStart,
-    /// `None` accepts an existing group's distribution, and creates a balanced group.
-    distribution: Option<Distribution>,
     filters: Filters,
 }
 
@@ -50,69 +40,21 @@ impl Membership {
         let Some(start) = query.get("from").map_or(Some(GroupStart::Latest), parse_start) else {
             return Err(query.invalid("from", START_POSITIONS));
         };
-        let distribution = match query.get("distribution") {
-            None if filters.is_empty() => None,
-            None | Some("filtered") => Some(Distribution::Filtered),
-            Some(_) if !filters.is_empty() => {
-                return invalid("distribution", "must be filtered when a member has filters");
-            }
-            Some("balanced") => Some(Distribution::LoadBalance),
-            Some("sticky") => {
-                Some(Distribution::Sticky(KeySource::Attribute(Name::from_static(PARTITION_KEY))))
-            }
-            Some(_) => return Err(query.invalid("distribution", "balanced, sticky or filtered")),
-        };
+        let distribution = parse_distribution(query.get("distribution"), !filters.is_empty())
+            .map_err(|expected| query.invalid("distribution", expected))?;
         if filters.has_sql() {
-            return invalid("filter", "cannot use the sql dialect in a consumer group");
+            return invalid("filter", NO_SQL);
         }
         let member = query.get("member").map(Name::declared).transpose()?;
         let topic = Name::topic(topic)?;
-        let group = Name::declared(group)?;
-        Ok(Self { topic, group, member, start, distribution, filters })
-    }
-
-    /// Returns the query whose result [`Self::define_if_missing`] takes.
-    pub(crate) fn lookup(&self) -> Request {
-        Request::Query(BrokerQuery::Group { topic: self.topic.clone(), group: self.group.clone() })
-    }
-
-    /// Returns the request that creates the group, or `None` if it exists.
-    ///
-    /// Fails with `Inequivalent` if the existing group has a different distribution, which includes one without a
-    /// filter if this member has one.
-    pub(crate) fn define_if_missing(
-        &self,
-        result: Result<Reply, BrokerError>,
-    ) -> Result<Option<Request>, BrokerError> {
-        let info = match result {
-            Ok(Reply::Group(info)) => info,
-            Ok(_) => return Ok(None),
-            Err(BrokerError::NotFound { .. }) => {
-                return Ok(Some(Request::Define(Define::Group(self.spec()))));
-            }
-            Err(error) => return Err(error),
-        };
-        let current = &info.spec.distribution;
-        match &self.distribution {
-            _ if !self.filters.is_empty() && *current != Distribution::Filtered => {
-                Err(BrokerError::other_group_filter(&self.group, "", &self.filters.describe()))
-            }
-            Some(requested) if discriminant(requested) != discriminant(current) => {
-                Err(BrokerError::Inequivalent {
-                    kind: Kind::Group,
-                    name: self.group.clone(),
-                    argument: "distribution".to_owned(),
-                    current: distribution_name(current).to_owned(),
-                    given: distribution_name(requested).to_owned(),
-                })
-            }
-            _ => Ok(None),
-        }
+        let name = Name::declared(group)?;
+        let group = WantedGroup { topic, name, start, distribution, filter: filters.describe() };
+        Ok(Self { group, member, filters })
     }
 
     /// Creates the group if it does not exist.
     pub(crate) async fn ensure(&self, client: &Client) -> Result<(), BrokerError> {
-        if let Some(define) = self.define_if_missing(client.call(self.lookup()).await)? {
+        if let Some(define) = self.group.define_if_missing(client.call(self.group.lookup()).await)? {
             client.call(define).await?;
         }
         Ok(())
@@ -120,28 +62,9 @@ impl Membership {
 
     pub(crate) fn member(&self, codec: &Arc<Codec>) -> Member {
         let filter = (!self.filters.is_empty()).then(|| {
-            member_filter(Name::default(), self.topic.clone(), self.filters.clone(), Arc::clone(codec))
+            member_filter(Name::default(), self.group.topic.clone(), self.filters.clone(), Arc::clone(codec))
         });
-        Member { name: self.member.clone(), filter, ..Member::of(self.group.clone()) }
-    }
-
-    fn spec(&self) -> GroupSpec {
-        GroupSpec {
-            start: self.start,
-            distribution: self.distribution.clone().unwrap_or_default(),
-            // The group has no dead-letter topic, so a limit would discard events.
-            retry: Retry { attempts_max: 0, ..Retry::default() },
-            lease_ms: u64::try_from(ACK_WAIT.as_millis()).ok(),
-            ..GroupSpec::new(self.topic.clone(), self.group.clone())
-        }
-    }
-}
-
-fn distribution_name(distribution: &Distribution) -> &'static str {
-    match distribution {
-        Distribution::LoadBalance => "balanced",
-        Distribution::Sticky(_) => "sticky",
-        Distribution::Filtered => "filtered",
+        Member { name: self.member.clone(), filter, ..Member::of(self.group.name.clone()) }
     }
 }
 
@@ -199,6 +122,7 @@ pub(crate) fn parse_start(text: &str) -> Option<GroupStart> {
 
 #[cfg(test)]
 mod tests {
+    use framegate_broker::{Define, Distribution, Kind, Request};
     use serde_json::json;
 
     use super::*;
@@ -221,8 +145,8 @@ mod tests {
     #[test]
     fn filters_require_filtered_distribution() {
         let kind = json!([{"exact": {"type": "a"}}]);
-        assert_eq!(join("group=g", &kind).unwrap().distribution, Some(Distribution::Filtered));
-        assert_eq!(join("group=g", &json!([])).unwrap().distribution, None);
+        assert_eq!(join("group=g", &kind).unwrap().group.distribution, Some(Distribution::Filtered));
+        assert_eq!(join("group=g", &json!([])).unwrap().group.distribution, None);
         for (query, filters) in [
             ("", &json!([])),
             ("group=g&distribution=sticky", &kind),
@@ -236,7 +160,7 @@ mod tests {
 
     #[test]
     fn defines_a_missing_group_and_propagates_other_errors() {
-        let sticky = join("group=g&distribution=sticky&from=earliest", &json!([])).unwrap();
+        let sticky = join("group=g&distribution=sticky&from=earliest", &json!([])).unwrap().group;
         let missing = BrokerError::NotFound {
             kind: Kind::Group,
             name: Name::from_static("g"),

@@ -20,7 +20,7 @@ impl Leased {
     pub(crate) fn name(&self) -> &Name {
         match self {
             Self::Queue(queue) => queue,
-            Self::Group(membership) => &membership.topic,
+            Self::Group(membership) => &membership.group.topic,
         }
     }
 
@@ -36,7 +36,9 @@ impl Leased {
     pub(crate) fn authorize(&self, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {
         match self {
             Self::Queue(queue) => principal.check(Access::Read, Kind::Queue, queue, vhost),
-            Self::Group(membership) => principal.check_group(&membership.topic, &membership.group, vhost),
+            Self::Group(membership) => {
+                principal.check_group(&membership.group.topic, &membership.group.name, vhost)
+            }
         }
     }
 

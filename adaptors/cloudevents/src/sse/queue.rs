@@ -86,8 +86,8 @@ impl QueueSource {
         let mut first = Vec::new();
         // On the connection, because a mirror passes no other request to the shard's owner.
         if let Leased::Group(membership) = source {
-            let found = call(&connection, &mut outbox, membership.lookup(), &mut first).await;
-            if let Some(define) = membership.define_if_missing(found)? {
+            let found = call(&connection, &mut outbox, membership.group.lookup(), &mut first).await;
+            if let Some(define) = membership.group.define_if_missing(found)? {
                 call(&connection, &mut outbox, define, &mut first).await?;
             }
         }

@@ -86,7 +86,7 @@ impl BindingSession {
             Source::Topics(patterns, ..) => {
                 patterns.iter().find(|name| Name::topic(name).is_ok()).map(|name| name.as_str().to_owned())
             }
-            Source::Leased(Leased::Group(membership)) => Some(membership.topic.as_str().to_owned()),
+            Source::Leased(Leased::Group(membership)) => Some(membership.group.topic.as_str().to_owned()),
             Source::Leased(Leased::Queue(_)) => None,
         };
         Ok(Self {
@@ -127,7 +127,7 @@ impl BindingSession {
     ) -> Result<(), BrokerError> {
         let Source::Leased(leased) = self.source.clone() else { return Ok(()) };
         let define = match &leased {
-            Leased::Group(membership) => membership.define_if_missing(result)?,
+            Leased::Group(membership) => membership.group.define_if_missing(result)?,
             Leased::Queue(_) => None,
         };
         if let Some(define) = define {
@@ -241,7 +241,7 @@ impl Session for BindingSession {
                 self.is_subscribing = true;
             }
             Source::Leased(Leased::Group(membership)) => {
-                self.lookup = Some(self.submit(membership.lookup(), out));
+                self.lookup = Some(self.submit(membership.group.lookup(), out));
             }
             Source::Leased(queue) => self.consume(&queue, out),
         }

@@ -81,7 +81,7 @@ impl Subscriptions {
                 pipeline.track_feed(consumer, ticket);
             }
             Source::Leased(Leased::Group(membership)) => {
-                pipeline.submit(membership.lookup(), pending(ticket, SubscribeStep::FindGroup), out);
+                pipeline.submit(membership.group.lookup(), pending(ticket, SubscribeStep::FindGroup), out);
             }
             Source::Leased(queue) => {
                 pipeline.submit(consume(&entry, &queue), pending(ticket, SubscribeStep::Consume), out);
@@ -129,7 +129,7 @@ impl Subscriptions {
         let entry = self.entries.iter().find(|entry| entry.consumer == consumer).ok_or_else(unsubscribed)?;
         let Kind::Leased(group @ Leased::Group(membership)) = &entry.kind else { return Err(unsubscribed()) };
         let define = match step {
-            SubscribeStep::FindGroup => membership.define_if_missing(result)?,
+            SubscribeStep::FindGroup => membership.group.define_if_missing(result)?,
             _ => result.map(|_| None)?,
         };
         Ok(Some(match define {
