@@ -65,6 +65,8 @@ pub(crate) struct PublishContext {
     pub(crate) generate_id: fn() -> String,
     /// Receives the client's id or the generated one.
     pub(crate) message_id: Cell<String>,
+    /// Set if the client gave no id.
+    pub(crate) is_id_generated: Cell<bool>,
     /// Receives the unverified `userId` property.
     pub(crate) user_id: Cell<Option<String>>,
 }
@@ -124,10 +126,9 @@ impl<'a> Incoming<'a> {
         let time_out_of_range = properties.timestamp_ms.is_some() && time.is_none();
         let private = self.private(form, content_type, properties.needs_private || time_out_of_range);
         let event = event_headers(self.headers);
-        let message_id = properties
-            .message_id
-            .or_else(|| event.id().map(Cow::Borrowed))
-            .or_else(|| context.map(|context| (context.generate_id)().into()));
+        let given_id = properties.message_id.or_else(|| event.id().map(Cow::Borrowed));
+        let is_id_generated = given_id.is_none();
+        let message_id = given_id.or_else(|| context.map(|context| (context.generate_id)().into()));
 
         let attributes = [
             (names::ID, message_id.as_deref()),
@@ -156,6 +157,7 @@ impl<'a> Incoming<'a> {
         };
         if let Some(context) = context {
             context.message_id.set(message_id.unwrap_or_default().into_owned());
+            context.is_id_generated.set(is_id_generated);
             context.user_id.set(properties.user_id.map(Cow::into_owned));
         }
         Ok(inbound)

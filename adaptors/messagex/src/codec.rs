@@ -136,11 +136,12 @@ pub(crate) fn put_event(event: &str, out: &mut Output<'_>, payload: &impl Serial
     let _ = packet.end(out);
 }
 
+/// `request_id` is JSON.
 fn put_response_head(request_id: Option<&str>, success: bool, out: &mut Output<'_>) {
     let warnings = request_id.and_then(|id| out.take_warnings(id));
     let buffer = out.buffer();
     buffer.put_slice(b"{\"version\":1,\"type\":\"RESPONSE\",\"requestId\":");
-    json::put(buffer, &request_id);
+    buffer.put_slice(request_id.unwrap_or("null").as_bytes());
     buffer.put_slice(b",\"success\":");
     json::put(buffer, &success);
     if let Some(warnings) = warnings {
@@ -200,7 +201,7 @@ mod tests {
         let mut outbound = Outbound::default();
         let mut warnings = PendingWarnings::default();
         let mut out = Output::new(&mut outbound, Framing::LengthPrefix, &mut warnings);
-        put_success("r", &mut out, &" ".repeat(PAYLOAD_BYTES_MAX));
+        put_success("7", &mut out, &" ".repeat(PAYLOAD_BYTES_MAX));
         let bytes = written(&mut out);
         assert!(String::from_utf8_lossy(&bytes[4..]).contains("\"code\":\"INTERNAL_ERROR\""));
     }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Accept;
+use framegate_adaptor_api::session::Held;
 use framegate_broker::{ConsumerId, Delivery, Name};
 
 use crate::streams::StreamOptions;
@@ -31,6 +32,8 @@ pub(crate) struct Consumer {
     pub(crate) phase: Phase,
     /// Stream options, kept until the type of the queue is known.
     pub(crate) start: Option<Box<StreamOptions>>,
+    /// The charge for the filter of a group's member.
+    pub(crate) memory: Held,
 }
 
 #[derive(Debug, Default)]
@@ -110,7 +113,8 @@ impl Consumers {
         let prefetch = start.prefetch;
         let phase = Phase::Starting(Vec::new());
         let start = Some(Box::new(start));
-        self.by_id.insert(id, Consumer { tag, queue, auto_ack, prefetch, accept, phase, start });
+        let memory = Held::default();
+        self.by_id.insert(id, Consumer { tag, queue, auto_ack, prefetch, accept, phase, start, memory });
         Some(id)
     }
 

@@ -19,7 +19,7 @@ const MEMBERS: [&str; 5] = ["version", "type", "requestId", "command", "payload"
 /// A command with a valid envelope.
 #[derive(Debug)]
 pub(crate) struct Envelope<'a> {
-    /// Non-empty, at most 255 bytes.
+    /// The JSON of a string or a number, as the client wrote it.
     pub(crate) request_id: Cow<'a, str>,
     /// An entry of the command table.
     pub(crate) command: &'static Command,
@@ -57,8 +57,8 @@ pub(crate) fn parse(payload: &[u8], line: Option<u64>) -> Result<Envelope<'_>, I
     }
     // The error echoes a valid request id even if an earlier field is invalid.
     let request_id = match fields.request_id {
-        Some(raw) => json::text(raw).filter(|id| (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())),
-        None => line.map(|number| Cow::Owned(format!("line-{number}"))),
+        Some(raw) => is_request_id(raw).then_some(Cow::Borrowed(raw)),
+        None => line.map(|number| Cow::Owned(format!("\"line-{number}\""))),
     };
     match fields.check(request_id.is_some()) {
         Ok((command, name, payload)) => {
@@ -66,6 +66,13 @@ pub(crate) fn parse(payload: &[u8], line: Option<u64>) -> Result<Envelope<'_>, I
             Ok(Envelope { request_id, command, name, payload })
         }
         Err(failure) => Err(InvalidEnvelope { request_id, failure }),
+    }
+}
+
+fn is_request_id(raw: &str) -> bool {
+    match json::type_of(raw) {
+        JsonType::Number => raw.len() <= REQUEST_ID_BYTES_MAX,
+        _ => json::text(raw).is_some_and(|id| (1..=REQUEST_ID_BYTES_MAX).contains(&id.len())),
     }
 }
 
@@ -117,7 +124,7 @@ impl<'a> Fields<'a> {
             return Err(invalid("Field 'type' must be \"COMMAND\""));
         }
         if !has_valid_request_id {
-            return Err(invalid("Field 'requestId' must be a string of 1 to 255 bytes"));
+            return Err(invalid("Field 'requestId' must be a number, or a string of 1 to 255 bytes"));
         }
         let Some(name) = self.command.and_then(json::text) else {
             return Err(invalid("Field 'command' must be a string"));
@@ -156,7 +163,7 @@ mod tests {
 
     #[test]
     fn fields_are_validated_in_order() {
-        let id = || Some("r".to_owned());
+        let id = || Some("\"r\"".to_owned());
         for (text, code, request_id) in [
             ("{", Code::InvalidJson, None),
             ("", Code::InvalidJson, None),
@@ -173,7 +180,8 @@ mod tests {
             (r#"{"version":1,"type":"EVENT","requestId":"r"}"#, Code::InvalidMessage, id()),
             (r#"{"version":1,"type":"COMMAND","command":"PING"}"#, Code::InvalidMessage, None),
             (r#"{"version":1,"type":"COMMAND","requestId":"","command":"PING"}"#, Code::InvalidMessage, None),
-            (r#"{"version":1,"type":"COMMAND","requestId":7,"command":"PING"}"#, Code::InvalidMessage, None),
+            (r#"{"version":1,"type":"COMMAND","requestId":[],"command":"PING"}"#, Code::InvalidMessage, None),
+            (r#"{"version":1,"type":"COMMAND","requestId":7}"#, Code::InvalidMessage, Some("7".to_owned())),
             (r#"{"version":1,"type":"COMMAND","requestId":"r"}"#, Code::InvalidMessage, id()),
             (r#"{"version":1,"type":"COMMAND","requestId":"r","command":"NO"}"#, Code::UnknownCommand, id()),
             (
@@ -201,8 +209,8 @@ mod tests {
 
     #[test]
     fn names_are_unescaped_and_the_payload_is_optional() {
-        let text = r#"{"version":1,"type":"COMMAND","requestId":"\u0072","command":"PING"}"#;
+        let text = r#"{"version":1,"type":"COMMAND","requestId":"r","\u0063ommand":"\u0050ING"}"#;
         let envelope = parse(text.as_bytes(), None).unwrap();
-        assert_eq!((&*envelope.request_id, envelope.command.name, envelope.payload), ("r", "PING", "{}"));
+        assert_eq!((&*envelope.request_id, envelope.command.name, envelope.payload), ("\"r\"", "PING", "{}"));
     }
 }

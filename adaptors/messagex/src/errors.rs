@@ -34,6 +34,7 @@ pub(crate) enum Code {
     Unroutable,
     QueueFull,
     RateLimited,
+    PublishersBlocked,
     InternalError,
 }
 
@@ -67,6 +68,7 @@ impl Code {
             Self::Unroutable => "UNROUTABLE",
             Self::QueueFull => "QUEUE_FULL",
             Self::RateLimited => "RATE_LIMITED",
+            Self::PublishersBlocked => "PUBLISHERS_BLOCKED",
             Self::InternalError => "INTERNAL_ERROR",
         }
     }
@@ -154,6 +156,7 @@ impl From<BrokerError> for Failure {
             BrokerError::NotFound { kind: Kind::Exchange, name, .. } => {
                 return Self::new(Code::ExchangeNotFound, format!("Exchange '{name}' does not exist"));
             }
+            BrokerError::NotFound { kind: Kind::Group, .. } => Code::QueueNotFound,
             BrokerError::NotFound { kind: Kind::Consumer, .. } => Code::ConsumerNotFound,
             BrokerError::NotFound { kind: Kind::Vhost, .. } | BrokerError::Forbidden { .. } => {
                 Code::Forbidden

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::adaptor::Adaptors;
 use framegate_adaptor_api::session::SessionContext;
 use framegate_adaptor_api::{FrameAdaptor, ServerState};
 use framegate_broker::{
-    Access, BrokerError, CancelReason, ConsumerId, Delivery, Effect, HeaderTable, Kind, Lease, Name, Outcome,
-    Position, Principal, Query, Reply, Request, RequestId, Settle,
+    Access, BrokerError, CancelReason, ConsumerId, Delivery, Effect, Kind, Lease, Name, Outcome, Position,
+    Principal, Query, Reply, Request, RequestId, Settle,
 };
 use serde_json::json;
 
 use crate::adaptor::DeliveryFormat;
+use crate::blocked::put_notice;
 use crate::codec::{begin_event, put_event, put_failure, put_success};
 use crate::commands::Dialect;
 use crate::consumers::{Consumer, Consumers, Phase};
@@ -32,6 +33,8 @@ pub(crate) struct Handler {
     pub(crate) streams: Streams,
     pub(crate) topics: Topics,
     pub(crate) unsettled: Unsettled,
+    /// Whether a GROUP_CONSUME waits for its group. No later command starts meanwhile, or it would run first.
+    pub(crate) is_joining: bool,
     /// The authenticated user.
     pub(crate) user: Name,
     pub(crate) principal: Option<Principal>,
@@ -39,8 +42,10 @@ pub(crate) struct Handler {
     /// Whether the user may publish to every queue by name.
     pub(crate) may_use_default_exchange: bool,
     pub(crate) dialect: Dialect,
-    /// Whether to send MESSAGE_RETURNED, CONNECTION_BLOCKED and CONNECTION_UNBLOCKED.
+    /// Whether to send MESSAGE_RETURNED.
     pub(crate) return_events: bool,
+    /// Whether CONNECTION_BLOCKED was sent, and CONNECTION_UNBLOCKED has not followed.
+    is_told_blocked: bool,
     /// The default prefetch of new consumers. Zero means unlimited.
     pub(crate) prefetch: u32,
     /// Whether the shared prefetch limit has been sent to the broker.
@@ -48,11 +53,10 @@ pub(crate) struct Handler {
     /// The exchange and routing key of the last publish, cached so that repeating them does not allocate.
     pub(crate) last_exchange: Name,
     pub(crate) last_key: Name,
-    pub(crate) headers: HeaderTable,
     /// The output format of deliveries.
     pub(crate) format: DeliveryFormat,
     pub(crate) adaptor: Arc<dyn FrameAdaptor>,
-    pub(crate) converter: Converter,
+    pub(crate) adaptors: Adaptors,
     pub(crate) server: ServerState,
 }
 
@@ -65,20 +69,21 @@ impl Handler {
             streams: Streams::default(),
             topics: Topics::default(),
             unsettled: Unsettled::new(random),
+            is_joining: false,
             user: Name::default(),
             principal: None,
             vhost: Name::default(),
             may_use_default_exchange: false,
             dialect: Dialect::Standard,
             return_events: false,
+            is_told_blocked: false,
             prefetch: 0,
             pool_configured: false,
             last_exchange: Name::default(),
             last_key: Name::default(),
-            headers: context.headers.clone(),
             format: DeliveryFormat::default(),
             adaptor: context.adaptors.resolve(ADAPTOR),
-            converter: context.adaptors.converter().clone(),
+            adaptors: context.adaptors.clone(),
             server: context.state().clone(),
         }
     }
@@ -99,13 +104,16 @@ impl Handler {
                 }
             }
             Effect::Cancelled { consumer, reason } => self.cancelled(consumer, reason, out),
-            Effect::Blocked(blocked) if self.return_events => {
-                let event = if blocked { "CONNECTION_BLOCKED" } else { "CONNECTION_UNBLOCKED" };
-                let reason = if blocked { "RESOURCES_EXHAUSTED" } else { "RESOURCES_AVAILABLE" };
-                put_event(event, out, &json!({"reason": reason}));
-            }
+            Effect::Blocked(is_blocked) => self.tell_blocked(is_blocked, out),
             // This session asks for one reply per publish, so it receives no cumulative confirms.
-            Effect::Blocked(_) | Effect::Confirmed { .. } | Effect::Refused { .. } => {}
+            Effect::Confirmed { .. } | Effect::Refused { .. } => {}
+        }
+    }
+
+    /// Reports the start or end of an alarm once, although both the broker and the session notice it.
+    pub(crate) fn tell_blocked(&mut self, is_blocked: bool, out: &mut Output<'_>) {
+        if std::mem::replace(&mut self.is_told_blocked, is_blocked) != is_blocked {
+            put_notice(is_blocked, out);
         }
     }
 
@@ -117,6 +125,9 @@ impl Handler {
         }
         // No command waits for the reply to a credit change, or to a settlement that the session made itself.
         let Some(Pending { request_id, continuation }) = self.in_progress.take(id) else { return };
+        if let Continuation::Joining(joining) = continuation {
+            return self.group_reply(&request_id, joining, result, out);
+        }
         let continuation = match &result {
             Err(BrokerError::NotFound { kind: Kind::Queue, name, .. }) => {
                 match self.look_for_stream(&request_id, continuation, name, out) {
@@ -202,8 +213,8 @@ impl Handler {
             tag,
             consumer_tag: Some(&consumer.tag),
             adaptor: &*self.adaptor,
-            headers: &self.headers,
-            converter: &self.converter,
+            headers: self.adaptors.headers(),
+            converter: self.adaptors.converter(),
             accept: consumer.accept,
             dialect: self.dialect,
             end: "}",
@@ -264,7 +275,7 @@ impl Handler {
                 return self.published(request_id, &publication, reply, out);
             }
             Continuation::TopicPublished(id) => Self::topic_published(request_id, &id, &reply, out),
-            Continuation::Subscribing => Err(UnexpectedReply),
+            Continuation::Subscribing | Continuation::Joining(_) => Err(UnexpectedReply),
             Continuation::Settled(settlement) => return settlement.finish(request_id, &reply, out),
             Continuation::Consuming(consumer) => return self.consume_reply(request_id, consumer, out),
             Continuation::Cancelling(consumer) => return self.cancelled_by_client(request_id, consumer, out),

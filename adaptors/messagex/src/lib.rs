@@ -16,6 +16,7 @@
 //! `tests/conversion.rs` checks this table.
 
 mod adaptor;
+mod blocked;
 mod body;
 mod codec;
 mod commands;

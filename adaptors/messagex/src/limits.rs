@@ -18,6 +18,10 @@ pub(crate) const REQUEST_ID_BYTES_MAX: usize = 255;
 pub(crate) const CREDENTIAL_BYTES_MAX: usize = 16 * 1024;
 /// Commands in progress per connection. Reading pauses at this limit.
 pub(crate) const COMMANDS_IN_PROGRESS_MAX: usize = 1024;
+/// The commands that a connection keeps while its publishes are blocked. Reading pauses at this limit.
+pub(crate) const BLOCKED_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Internal: the time between two notices to a blocked client whose input is not being read.
+pub(crate) const BLOCKED_NOTICE_INTERVAL: Duration = Duration::from_secs(2);
 /// Commands in progress whose responses carry warnings. Further warnings are only logged.
 pub(crate) const WARNED_COMMANDS_MAX: usize = 8;
 /// Consumers per connection.
@@ -53,5 +57,7 @@ pub(crate) const ACK_CHECKS_PER_TIMEOUT: u32 = 10;
 /// The time allowed for commands in progress after DISCONNECT or at shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Longest delay of a NACK.
+pub(crate) const NACK_DELAY_MS_MAX: i64 = 24 * 3600 * 1000;
 /// Longest delay of a message: about 136 years.
 pub(crate) const DELAY_MS_MAX: i64 = 1 << 42;

@@ -7,7 +7,7 @@ use framegate_adaptor_api::payload::Accept;
 use framegate_broker::{BindingSpec, ConsumerId, Name, QueueInfo, RequestId};
 use serde_json::Value;
 
-use crate::commands::{Op, Publication, Settlement, Unbinding};
+use crate::commands::{Joining, Op, Publication, Settlement, Unbinding};
 
 /// The command that a broker reply completes.
 #[derive(Debug)]
@@ -50,7 +50,9 @@ pub(crate) enum Continuation {
     TopicPublished(String),
     /// TOPIC_SUBSCRIBE, which the start of its subscription completes.
     Subscribing,
-    /// CONSUME.
+    /// GROUP_CONSUME, until its group exists.
+    Joining(Box<Joining>),
+    /// CONSUME, or the last step of GROUP_CONSUME.
     Consuming(ConsumerId),
     /// CANCEL.
     Cancelling(ConsumerId),
@@ -87,7 +89,7 @@ impl Continuation {
 /// A command that awaits the broker's reply.
 #[derive(Debug)]
 pub(crate) struct Pending {
-    /// Echoed in the response.
+    /// The JSON that the response echoes.
     pub(crate) request_id: Arc<str>,
     pub(crate) continuation: Continuation,
 }

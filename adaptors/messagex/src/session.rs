@@ -4,6 +4,7 @@
 //! Three failed logins close the connection. An SDK's greeting precedes AUTH, and grants only anonymous access.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
@@ -11,10 +12,12 @@ use framegate_adaptor_api::session::{Login, Packet as ParsedPacket, SessionConte
 use framegate_adaptor_api::{
     Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
+use framegate_broker::internal::Reason;
 use framegate_broker::{BrokerError, ConsumerId, Cursor, Effect, FeedItem, Kind, Name, Principal};
 use serde_json::json;
 use uuid::Uuid;
 
+use crate::blocked::{Blocked, put_notice};
 use crate::codec::{next_packet, put_event, put_failure, put_success};
 use crate::commands::{
     Call, Dialect, Op, SDK_PREFETCH, greeting_json, parse_greeting, parse_login, pong_json, welcome_json,
@@ -23,8 +26,8 @@ use crate::envelope::{self, Envelope};
 use crate::errors::{Code, Failure};
 use crate::handler::Handler;
 use crate::limits::{
-    ACK_CHECKS_PER_TIMEOUT, AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX,
-    DRAIN_TIMEOUT, SAFE_DELIVERY_BYTES,
+    ACK_CHECKS_PER_TIMEOUT, AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, BLOCKED_NOTICE_INTERVAL,
+    COMMANDS_IN_PROGRESS_MAX, DRAIN_TIMEOUT, SAFE_DELIVERY_BYTES,
 };
 use crate::lines::{LineReader, detect_framing};
 use crate::mistakes;
@@ -55,7 +58,7 @@ enum PacketOutcome {
     Consumed,
     /// The packet must be read again after the login.
     RetryAfterLogin,
-    /// The packet must be read again once the commands or deliveries in progress have completed.
+    /// The packet must be read again once the commands or deliveries in progress, or blocked ones, have completed.
     RetryWhenIdle,
 }
 
@@ -72,6 +75,9 @@ pub(crate) struct MessagexSession {
     refusal: Option<Box<Failure>>,
     settings: Settings,
     handler: Handler,
+    /// The commands that wait for the end of an alarm.
+    blocked: Option<Box<Blocked>>,
+    has_input_ended: bool,
     /// The number of consecutive invalid JSON payloads.
     bad_json: u32,
     auth_failures: u32,
@@ -100,6 +106,8 @@ impl MessagexSession {
             // The settings were validated at startup.
             settings: Settings::parse(&context.settings).unwrap_or_default(),
             handler: Handler::new(context, Uuid::new_v4().as_u64_pair().0),
+            blocked: None,
+            has_input_ended: false,
             bad_json: 0,
             refusal: None,
             auth_failures: 0,
@@ -133,14 +141,36 @@ impl MessagexSession {
             }
         };
         self.bad_json = 0;
-        let request_id = &*envelope.request_id;
-        if self.handler.in_progress.contains(request_id) {
-            let message = format!("Request '{request_id}' is in progress");
-            put_failure(Some(request_id), &Failure::new(Code::DuplicateRequest, message), out);
+        let op = envelope.command.op;
+        if self.blocked.is_none()
+            && op.is_publish()
+            && matches!(self.state, State::Open)
+            && let Some(alarm) = out.blocked()
+        {
+            self.blocked.get_or_insert_default().alarm = Some(alarm);
+            self.handler.tell_blocked(true, out);
+        }
+        let Some(blocked) = self.blocked.as_mut().filter(|_| op != Op::Ping) else {
+            return Ok(self.run(&envelope, out));
+        };
+        let was_full = blocked.is_full;
+        if blocked.push(payload, line, out) {
             return Ok(PacketOutcome::Consumed);
         }
-        if self.start_implicit_login(&envelope, out) {
-            return Ok(PacketOutcome::RetryAfterLogin);
+        out.tick |= !was_full;
+        Ok(PacketOutcome::RetryWhenIdle)
+    }
+
+    /// Starts a command, or answers it.
+    fn run(&mut self, envelope: &Envelope<'_>, out: &mut Output<'_>) -> PacketOutcome {
+        let request_id = &*envelope.request_id;
+        if self.handler.in_progress.contains(request_id) {
+            let message = format!("Request {request_id} is in progress");
+            put_failure(Some(request_id), &Failure::new(Code::DuplicateRequest, message), out);
+            return PacketOutcome::Consumed;
+        }
+        if self.start_implicit_login(envelope, out) {
+            return PacketOutcome::RetryAfterLogin;
         }
         // Subscriptions bypass the order of requests, so TOPIC_SUBSCRIBE runs alone.
         let op = envelope.command.op;
@@ -150,9 +180,9 @@ impl MessagexSession {
                 && self.handler.dialect == Dialect::Sdk
                 && self.handler.consumers.is_changing());
         if must_wait && !self.handler.in_progress.is_empty() {
-            return Ok(PacketOutcome::RetryWhenIdle);
+            return PacketOutcome::RetryWhenIdle;
         }
-        if let Err(failure) = self.command(&envelope, out) {
+        if let Err(failure) = self.command(envelope, out) {
             // Between the greeting and the login, the dialect has not been selected yet.
             let is_logging_in = envelope.name == "AUTH" || matches!(self.state, State::AwaitingAuth);
             let is_sdk =
@@ -160,7 +190,67 @@ impl MessagexSession {
             let dialect = if is_sdk { Dialect::Sdk } else { self.handler.dialect };
             put_failure(Some(request_id), &dialect.translate(op, failure), out);
         }
-        Ok(PacketOutcome::Consumed)
+        PacketOutcome::Consumed
+    }
+
+    fn may_start_command(&self) -> bool {
+        self.handler.in_progress.len() < COMMANDS_IN_PROGRESS_MAX
+            && self.handler.topics.starting.is_none()
+            && !self.handler.is_joining
+    }
+
+    /// Starts the kept commands that no alarm blocks any more. Returns whether anything has changed.
+    fn resume_blocked(&mut self, out: &mut Output<'_>) -> bool {
+        let Some(mut blocked) = self.blocked.take() else { return false };
+        let was_waiting = blocked.alarm.is_some();
+        // A client that has only closed its side cannot be told from one that has left.
+        if was_waiting && self.has_input_ended {
+            let message =
+                "The connection was closed while publishers were blocked, so the command did not run";
+            self.refuse_blocked(&blocked, &Failure::new(Code::PublishersBlocked, message), out);
+            self.state = State::Draining { disconnect_id: None, since: None };
+            self.close_when_done(out);
+            return true;
+        }
+        let count = blocked.commands.len();
+        if was_waiting && out.blocked().is_none() {
+            blocked.alarm = None;
+            self.handler.tell_blocked(false, out);
+        }
+        while blocked.alarm.is_none()
+            && matches!(self.state, State::Open)
+            && self.may_start_command()
+            && let Some(command) = blocked.commands.front()
+            && let Ok(envelope) = envelope::parse(&command.payload, command.line)
+        {
+            if let Some(alarm) = out.blocked().filter(|_| envelope.command.op.is_publish()) {
+                blocked.alarm = Some(alarm);
+                out.tick |= blocked.is_full;
+                self.handler.tell_blocked(true, out);
+                break;
+            }
+            if !matches!(self.run(&envelope, out), PacketOutcome::Consumed) {
+                break;
+            }
+            blocked.commands.pop_front();
+        }
+        let has_changed = blocked.commands.len() < count || blocked.alarm.is_some() != was_waiting;
+        let is_done = blocked.commands.is_empty() && blocked.alarm.is_none();
+        // Commands behind DISCONNECT are ignored, as are those behind an SDK's failed login.
+        if !is_done && matches!(self.state, State::Open | State::LoggingIn(_)) {
+            self.blocked = Some(blocked);
+        }
+        has_changed
+    }
+
+    fn refuse_blocked(&self, blocked: &Blocked, failure: &Failure, out: &mut Output<'_>) {
+        for command in &blocked.commands {
+            if let Ok(Envelope { request_id, command, .. }) = envelope::parse(&command.payload, command.line)
+            {
+                let failure = self.handler.dialect.translate(command.op, failure.clone());
+                put_failure(Some(&request_id), &failure, out);
+            }
+        }
     }
 
     /// Counts consecutive invalid JSON payloads, and fails the session when they exceed `BAD_JSON_MAX`.
@@ -277,10 +367,14 @@ impl MessagexSession {
     fn is_idle(&self, now: Duration) -> bool {
         let idle = self.settings.idle_close;
         let is_receiving = !self.handler.consumers.is_empty() || !self.handler.topics.is_empty();
-        !idle.is_zero() && !is_receiving && now.saturating_sub(self.last_input) >= idle
+        !idle.is_zero()
+            && !is_receiving
+            && self.blocked.is_none()
+            && now.saturating_sub(self.last_input) >= idle
     }
 
     fn read_packets(&mut self, input: &[u8], out: &mut Output<'_>) -> Result<Progress, SessionError> {
+        self.resume_blocked(out);
         let mut consumed = 0;
         loop {
             match self.state {
@@ -290,8 +384,9 @@ impl MessagexSession {
                 State::LoggingIn(_) => return Ok(Progress { consumed, need: 0 }),
                 State::AwaitingAuth | State::Open => {}
             }
-            if self.handler.in_progress.len() >= COMMANDS_IN_PROGRESS_MAX
-                || self.handler.topics.starting.is_some()
+            // After an alarm, the kept commands go first.
+            if !self.may_start_command()
+                || self.blocked.as_ref().is_some_and(|blocked| blocked.alarm.is_none())
             {
                 return Ok(Progress { consumed, need: 0 });
             }
@@ -314,10 +409,21 @@ impl MessagexSession {
                 Ok(ParsedPacket::Partial { need }) => return Ok(Progress { consumed, need }),
                 Err(_) if out.flush_deliveries() => return Ok(Progress { consumed, need: 0 }),
                 Err(failure) => {
+                    self.report_oversized(&failure, rest, out);
                     put_failure(None, &failure, out);
                     return Err(SessionError::new(failure.to_string()));
                 }
             }
+        }
+    }
+
+    /// Lists an oversized packet as a problem, if its sender may use the broker.
+    fn report_oversized(&self, failure: &Failure, input: &[u8], out: &mut Output<'_>) {
+        // As a first packet, a length above 16 MiB is usually the start of another protocol.
+        let is_packet = out.framing == Framing::Lines || input.first() == Some(&0);
+        let is_client = matches!(self.state, State::Open) || (self.anonymous && is_packet);
+        if failure.code == Code::FrameTooLarge && is_client {
+            out.report_bad_input(Reason::TooLarge, &failure.message);
         }
     }
 
@@ -403,6 +509,7 @@ impl Session for MessagexSession {
     }
 
     fn input_ended(&mut self) -> bool {
+        self.has_input_ended = true;
         self.lines.end_input();
         self.framing == Some(Framing::Lines)
     }
@@ -473,7 +580,20 @@ impl Session for MessagexSession {
 
     /// Makes the driver wait for TOPIC_SUBSCRIBE and the commands behind it if the client has half-closed.
     fn has_pending_work(&self) -> bool {
-        self.handler.topics.starting.is_some()
+        self.handler.topics.starting.is_some() || self.blocked.is_some()
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<()> {
+        if self.with_output(out, Self::resume_blocked) {
+            return Poll::Ready(());
+        }
+        let Some(alarm) = self.blocked.as_mut().and_then(|blocked| blocked.alarm.as_mut()) else {
+            return Poll::Pending;
+        };
+        std::task::ready!(alarm.as_mut().poll(cx));
+        // A future must not be polled again, and the next alarm may have begun already.
+        *alarm = out.blocked().unwrap_or_else(|| Box::pin(std::future::ready(())));
+        Poll::Ready(())
     }
 
     fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
@@ -525,6 +645,11 @@ impl Session for MessagexSession {
             self.with_output(out, |session, out| session.handler.requeue_overdue(served, ack_timeout, out));
             wait = wait.min(ack_timeout / ACK_CHECKS_PER_TIMEOUT);
         }
+        // The end of the input is out of sight, so only a failed write shows that the client has left.
+        if self.blocked.as_ref().is_some_and(|blocked| blocked.is_full && blocked.alarm.is_some()) {
+            self.with_output(out, |_, out| put_notice(true, out));
+            wait = wait.min(BLOCKED_NOTICE_INTERVAL);
+        }
         Ok(wait)
     }
 
@@ -567,6 +692,9 @@ impl Session for MessagexSession {
                 return;
             }
             put_event("SERVER_SHUTDOWN", out, &json!({"reason": "SHUTDOWN"}));
+            if let Some(blocked) = session.blocked.take() {
+                session.refuse_blocked(&blocked, &BrokerError::Stopping.into(), out);
+            }
             if !matches!(session.state, State::Draining { .. }) {
                 session.state = State::Draining { disconnect_id: None, since: None };
             }

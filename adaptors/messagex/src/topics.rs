@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use framegate_adaptor_api::internal::EventFilter;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::session::{Held, SUBSCRIPTIONS_MAX};
 use framegate_broker::{ConsumerId, Cursor, RequestId, SlowConsumerPolicy};
@@ -16,6 +17,7 @@ pub(crate) struct Subscription {
     pub(crate) id: Arc<str>,
     pub(crate) patterns: usize,
     pub(crate) accept: Accept,
+    pub(crate) filter: Option<Arc<dyn EventFilter>>,
     pub(crate) slow: SlowConsumerPolicy,
     /// The newest cursor that the client knows.
     pub(crate) sent: Option<Cursor>,

@@ -8,7 +8,7 @@ use framegate_broker::{
 };
 use serde_json::{Value, json};
 
-/// Returns a logged-in peer that has opted in to return and blocked events.
+/// Returns a logged-in peer that has opted in to MESSAGE_RETURNED.
 fn with_events() -> Peer {
     let mut peer = Peer::open();
     peer.send("CONNECT", "auth", json!({"token": "t", "returnEvents": true}));
@@ -110,11 +110,9 @@ fn mandatory_publish_fails_and_return_event_is_opt_in() {
 }
 
 #[test]
-fn blocked_events_are_opt_in() {
+fn an_alarm_is_reported_once_without_opting_in() {
     let mut peer = Peer::logged_in();
     peer.effect(Effect::Blocked(true));
-    assert!(peer.received().is_empty());
-    let mut peer = with_events();
     peer.effect(Effect::Blocked(true));
     peer.effect(Effect::Blocked(false));
     let events: Vec<_> = peer.received().into_iter().map(|message| message["event"].clone()).collect();

@@ -77,7 +77,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("lines/tcp", &[Queue, Jobs, NewEvents, Pattern], lines),
     Consumer::new("messagex/lines", &[Queue, Jobs, NewEvents, History], messagex_lines).confirming(),
     Consumer::new("messagex/topic", &[NewEvents, History, Pattern], messagex_topic),
-    Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
+    Consumer::new("messagex/tcp", &[Queue, Jobs, Group, NewEvents, History], messagex).confirming(),
     Consumer::new("mqtt/session", &[NewEvents, Pattern], mqtt_session),
     Consumer::new("pusher/websocket", &[NewEvents], pusher),
     Consumer::new("stateful/commit", &[Queue], stateful),
@@ -239,11 +239,14 @@ fn messagex_lines(login: Login<'_>, name: &str, source: Source) -> Result<Receiv
 }
 
 fn messagex_consume(mut client: MessageX, name: &str, source: Source) -> Result<Receive, Refusal> {
-    let mut request = json!({"queueName": name, "prefetch": 10});
+    let (command, mut request) = match source {
+        Group => ("GROUP_CONSUME", json!({"topic": name, "group": GROUP, "prefetch": 10})),
+        _ => ("CONSUME", json!({"queueName": name, "prefetch": 10})),
+    };
     if source == History {
         request["arguments"] = json!({"streamOffset": "first"});
     }
-    client.call("CONSUME", request).map_err(|failure| format!("{failure:?}"))?;
+    client.call(command, request).map_err(|failure| format!("{failure:?}"))?;
     Ok(Box::new(move |ids| {
         let delivery = client.delivery();
         ids.push(Id::of_delivery(&delivery.to_string()));

@@ -162,10 +162,14 @@ fn eventmesh_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal>
     accepted_if(reply.code() == 0, reply)
 }
 
+/// Sends each event twice. Only this protocol knows its key, so it cannot repeat the events of the others.
 fn messagex_lines(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
-    let message = json!({"topic": place.name, "body": id.body()});
+    let message = json!({"topic": place.name, "body": id.body(), "idempotencyKey": id.0.to_string()});
     let mut client = login.messagex_with(MessageX::connect_with_lines);
-    client.call("TOPIC_PUBLISH", message).map(drop).map_err(|failure| format!("{failure:?}"))
+    client.call("TOPIC_PUBLISH", message.clone()).map_err(|failure| format!("{failure:?}"))?;
+    // The first response has confirmed the event, whatever becomes of the retry.
+    let _ = client.try_send("TOPIC_PUBLISH", message).and_then(|retry| client.try_response(&retry));
+    Ok(())
 }
 
 fn messagex_topic(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

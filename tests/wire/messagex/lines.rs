@@ -30,6 +30,8 @@ fn each_line_is_one_command_with_an_optional_envelope() {
         (format!("help\n{publish}\n"), json!([[null, "INVALID_MESSAGE"]])),
         (publish.to_owned(), json!([["line-1", null]])),
         (format!("{{oops\n{ping}\n"), json!([[null, "INVALID_JSON"], ["line-2", null]])),
+        ("{\"command\":\"PING\",\"requestId\":7}\n".to_owned(), json!([[7, null]])),
+        ("{\"command\":\"STATS\",\"requestId\":7}\n".to_owned(), json!([[7, null]])),
         ("{\"version\":2}\n".to_owned(), json!([["line-1", "UNSUPPORTED_VERSION"]])),
         (format!("{largest}\r\n"), json!([["line-1", null]])),
         (format!("{largest} \n{ping}\n"), json!([[null, "FRAME_TOO_LARGE"]])),

@@ -214,12 +214,42 @@ fn slow_subscriber_with_a_lossy_policy_skips_to_the_newest_event() {
 }
 
 #[test]
+fn a_filter_selects_past_and_new_events_and_the_cursor_passes_the_others() {
+    let gateway = Gateway::start();
+    let mut publisher = connect(&gateway);
+    let mut publish_typed = |kind: &str, body: u32| {
+        publisher.ok("TOPIC_PUBLISH", json!({"topic": "t", "body": body, "properties": {"type": kind}}))
+    };
+    for (kind, body) in [("paid", 1), ("paid", 2), ("new", 3)] {
+        publish_typed(kind, body);
+    }
+    let filters = [json!({"exact": {"type": "paid"}}), json!([{"sql": "type LIKE 'p%'"}])];
+    let clients = filters.map(|filter| {
+        let mut client = connect(&gateway);
+        client.ok("TOPIC_SUBSCRIBE", json!({"topic": "t", "rewind": 1, "filter": filter}));
+        client
+    });
+    publish_typed("new", 4);
+    publish_typed("paid", 5);
+    let skipped = publish_typed("new", 6);
+    for mut client in clients {
+        assert_eq!(bodies(&mut client, 2), json!([2, 5]));
+        harness::wait_until("the position after the skipped event", || {
+            let ping = client.try_send("PING", json!({})).expect("send");
+            let mut packets = std::iter::repeat_with(|| client.read_message().expect("a packet"));
+            let packet = packets.find(|packet| packet["requestId"] == ping || packet["type"] == "EVENT")?;
+            assert_ne!(packet["event"], "TOPIC_MESSAGE", "{packet}");
+            (packet["payload"]["cursor"] == skipped["cursor"]).then_some(())
+        });
+    }
+}
+
+#[test]
 fn options_that_cannot_take_effect_are_refused() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);
     for (command, field, value) in [
         ("TOPIC_PUBLISH", "delay", json!(60_000)),
-        ("TOPIC_SUBSCRIBE", "filter", json!({"exact": {"type": "a"}})),
         ("TOPIC_SUBSCRIBE", "group", json!("g")),
         ("TOPIC_SUBSCRIBE", "presence", json!(true)),
         ("TOPIC_SUBSCRIBE", "since", json!("2026-01-01T00:00:00Z")),

@@ -2,7 +2,7 @@
 
 use framegate_adaptor_api::payload::{Accept, InvalidAccept};
 use framegate_broker::{
-    Consume, ConsumerId, Credit, Fetch, Name, Outcome, PoolId, Position, Query, Reply, Request,
+    Consume, ConsumerId, Credit, Fetch, Member, Name, Outcome, PoolId, Position, Query, Reply, Request,
 };
 use serde_json::{Value, json};
 
@@ -57,6 +57,25 @@ impl Handler {
             put_success(call.request_id, call.out, &consumer_json(existing, self.dialect));
             return Ok(());
         }
+        let consume = self.add_consumer(call, queue)?;
+        let consumer = consume.consumer;
+        let start = self.consumers.get(consumer).and_then(|entry| entry.start.as_ref());
+        if start.is_some_and(|start| start.stream_argument.is_some()) {
+            // Consuming would start deliveries. If there is no such queue, the command goes on to look for a stream.
+            self.request(
+                call,
+                Request::Query(Query::Queue(consume.queue)),
+                Continuation::Consuming(consumer),
+            );
+        } else {
+            self.start_consumer(call.request_id, consume, None, call.out);
+        }
+        Ok(())
+    }
+
+    /// Registers a consumer of a queue, or of a group's topic, and returns its options.
+    pub(super) fn add_consumer(&mut self, call: &Call<'_, '_>, queue: Name) -> Result<Consume, Failure> {
+        let payload = call.payload;
         if self.consumers.len() >= CONSUMERS_MAX {
             let message = format!("A connection can have at most {CONSUMERS_MAX} consumers");
             return Err(Failure::new(Code::RateLimited, message));
@@ -77,28 +96,35 @@ impl Handler {
         let priority = payload.integer(Key::Priority).and_then(|priority| i32::try_from(priority).ok());
         let accept = parse_accept(payload)?;
         let start = stream_options(payload, prefetch)?;
-        let needs_stream = start.stream_argument.is_some();
         let consumer = self.consumers.add(&tag, queue.clone(), auto_ack, accept, start).ok_or_else(|| {
             Failure::new(Code::RateLimited, "This connection has used up its consumer numbers; open another")
         })?;
-        if needs_stream {
-            // Consuming would start deliveries. If there is no such queue, the command goes on to look for a stream.
-            self.request(call, Request::Query(Query::Queue(queue)), Continuation::Consuming(consumer));
-            return Ok(());
-        }
-        if !auto_ack && !self.pool_configured {
-            self.set_pool(UNSETTLED_MAX, call.out);
-        }
-        let request = Request::Consume(Consume {
+        Ok(Consume {
             prefetch: (prefetch > 0).then_some(prefetch),
             pool: (!auto_ack).then_some(POOL),
             exclusive: payload.flag(Key::Exclusive),
             auto_ack,
             priority: priority.unwrap_or_default(),
             ..Consume::new(consumer, queue)
-        });
-        self.request(call, request, Continuation::Consuming(consumer));
-        Ok(())
+        })
+    }
+
+    pub(super) fn start_consumer(
+        &mut self,
+        request_id: &str,
+        consume: Consume,
+        member: Option<Member>,
+        out: &mut Output<'_>,
+    ) {
+        if consume.pool.is_some() && !self.pool_configured {
+            self.set_pool(UNSETTLED_MAX, out);
+        }
+        let id = self.in_progress.add(request_id, Continuation::Consuming(consume.consumer));
+        let request = match member {
+            Some(member) => Request::ConsumeGroup(consume, member),
+            None => Request::Consume(consume),
+        };
+        out.request(id, request);
     }
 
     pub(crate) fn consume_reply(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Output<'_>) {
@@ -229,8 +255,8 @@ impl Handler {
             tag,
             consumer_tag: None,
             adaptor: &*self.adaptor,
-            headers: &self.headers,
-            converter: &self.converter,
+            headers: self.adaptors.headers(),
+            converter: self.adaptors.converter(),
             accept,
             dialect: self.dialect,
             end: &closing_json,

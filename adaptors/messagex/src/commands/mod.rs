@@ -3,6 +3,7 @@
 mod arguments;
 mod consume;
 mod exchange;
+mod group;
 mod publish;
 mod queue;
 mod queue_arguments;
@@ -17,6 +18,7 @@ mod topic;
 mod topic_options;
 
 pub(crate) use exchange::exchange_json;
+pub(crate) use group::Joining;
 pub(crate) use publish::Publication;
 pub(crate) use queue::{GENERATED_PREFIX, binding_json};
 pub(crate) use sdk::{Dialect, PREFETCH as SDK_PREFETCH, greeting_json, parse_greeting};
@@ -48,6 +50,7 @@ pub(crate) enum Op {
     ExchangeList,
     ExchangeUnbind,
     Get,
+    GroupConsume,
     Nack,
     Ping,
     Publish,
@@ -67,9 +70,15 @@ pub(crate) enum Op {
     TopicUnsubscribe,
 }
 
+impl Op {
+    pub(crate) fn is_publish(self) -> bool {
+        matches!(self, Self::Publish | Self::TopicPublish)
+    }
+}
+
 /// The context of one command.
 pub(crate) struct Call<'c, 'o> {
-    /// Echoed in the response.
+    /// The JSON that the response echoes.
     pub(crate) request_id: &'c str,
     /// Already validated against the command's schema.
     pub(crate) payload: &'c Payload<'c>,
@@ -90,6 +99,7 @@ impl Handler {
             Op::Recover => self.recover(call),
             Op::Get => self.get(call),
             Op::Consume => self.consume(call),
+            Op::GroupConsume => self.group_consume(call),
             Op::Cancel => self.cancel(call),
             Op::Qos => self.qos(call),
             Op::TopicPublish => self.topic_publish(call),

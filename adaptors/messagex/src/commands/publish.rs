@@ -2,7 +2,12 @@
 
 use std::cell::Cell;
 
-use framegate_broker::{AMQ_TOPIC, Answer, BrokerError, Kind, Name, Publish, PublishKind, Reply, Request};
+use framegate_adaptor_api::AdaptError;
+use framegate_adaptor_api::internal::{Publisher, deduplicate};
+use framegate_broker::{
+    AMQ_TOPIC, Answer, BrokerError, Kind, Name, Principal, Publish, PublishKind, Reply, Request,
+};
+use framegate_frame::{Limits, names};
 use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
@@ -37,6 +42,8 @@ struct Confirm<'a> {
     message_id: &'a str,
     routed: bool,
     queues: u32,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    duplicate: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     exchange_name: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,6 +54,8 @@ struct Confirm<'a> {
 #[serde(rename_all = "camelCase")]
 struct TopicConfirm<'a> {
     message_id: &'a str,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    duplicate: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,10 +65,8 @@ struct TopicConfirm<'a> {
 impl Handler {
     pub(super) fn publish(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let (exchange, key) = self.destination(call.payload)?;
-        let (mut publish, message_id) = self.decode(call.payload, exchange.clone(), key.clone())?;
-        let uses_queue_permission = !self.may_use_default_exchange
-            && call.payload.text(Key::QueueName).is_some()
-            && self.may_write(Kind::Queue, &key);
+        let (mut publish, message_id) =
+            self.decode(call, PublishKind::Routed, exchange.clone(), key.clone())?;
         let publication = Publication {
             message_id,
             queue: exchange.is_empty().then(|| key.clone()),
@@ -67,11 +74,8 @@ impl Handler {
             mandatory: publish.mandatory.then(|| Box::new((exchange, key))),
             was_returned: false,
         };
-        if uses_queue_permission {
-            // Together, these fields address an existing queue or stream instead of the default exchange.
-            publish = Publish { kind: PublishKind::Queue, needs_queue: true, mandatory: true, ..publish };
-        } else if publication.queue.is_some() && !publish.mandatory {
-            // With `mandatory`, a stream of that name also counts as a destination.
+        if publication.queue.is_some() && (!publish.mandatory || !self.may_use_default_exchange) {
+            // Together, these fields address an existing queue or stream, whose own permission is enough.
             publish = Publish { needs_queue: true, mandatory: true, ..publish };
         }
         self.request(call, Request::Publish(publish), Continuation::Published(publication));
@@ -80,21 +84,30 @@ impl Handler {
 
     pub(super) fn topic_publish(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let topic = cached_name(&mut self.last_key, call.payload.text_or_empty(Key::Topic))?;
-        let (mut publish, message_id) = self.decode(call.payload, Name::from_static(AMQ_TOPIC), topic)?;
-        publish.kind =
+        let kind =
             if call.payload.flag(Key::Ephemeral) { PublishKind::Ephemeral } else { PublishKind::Topic };
+        let (publish, message_id) = self.decode(call, kind, Name::from_static(AMQ_TOPIC), topic)?;
         self.request(call, Request::Publish(publish), Continuation::TopicPublished(message_id));
         Ok(())
     }
 
     /// Converts a command's message, and returns it with its id.
-    fn decode(&self, payload: &Payload<'_>, exchange: Name, key: Name) -> Result<(Publish, String), Failure> {
+    fn decode(
+        &self,
+        call: &Call<'_, '_>,
+        kind: PublishKind,
+        exchange: Name,
+        key: Name,
+    ) -> Result<(Publish, String), Failure> {
+        let payload = call.payload;
         let body = payload.raw(Key::Body).unwrap_or("null");
         let properties = payload.raw(Key::Properties).unwrap_or("{}");
         let headers = payload.raw(Key::Headers).unwrap_or("{}");
         let bytes = body.len() + properties.len() + headers.len();
         if bytes > PAYLOAD_BYTES_MAX - DELIVERY_RESERVE_BYTES {
             let max = PAYLOAD_BYTES_MAX - DELIVERY_RESERVE_BYTES;
+            let error = BrokerError::TooLarge { bytes: bytes as u64, max: max as u64 };
+            call.out.report_refusal_at(&error, &exchange, &key);
             let message = format!("Body, properties and headers total {bytes} bytes; the limit is {max}");
             return Err(Failure::new(Code::MessageTooLarge, message));
         }
@@ -109,6 +122,7 @@ impl Handler {
         let context = PublishContext {
             generate_id: || Uuid::now_v7().to_string(),
             message_id: Cell::default(),
+            is_id_generated: Cell::default(),
             user_id: Cell::default(),
         };
         let inbound = incoming.decode_with(&*self.adaptor, &context)?;
@@ -121,14 +135,39 @@ impl Handler {
             );
             return Err(Failure::new(Code::Forbidden, message));
         }
-        let publish = Publish {
+        let mut publish = Publish {
+            kind,
             mandatory: payload.flag(Key::Mandatory),
             answer: Answer::Reply,
             delay_ms: payload.integer(Key::Delay).and_then(|ms| u64::try_from(ms).ok()).unwrap_or_default(),
             publisher: user_id.map(|_| self.user.clone()),
             ..inbound.into_publish(exchange, key)
         };
-        Ok((publish, context.message_id.take()))
+        let mut message_id = context.message_id.take();
+        if let Some(key) = payload.text(Key::IdempotencyKey) {
+            self.store_once(&mut publish, key)?;
+            // An id that derives from the key lets the response to a retry name the stored message.
+            if let Some(dedup) = publish.dedup.filter(|_| context.is_id_generated.get()) {
+                message_id = uuid::Builder::from_custom_bytes(dedup.key).into_uuid().to_string();
+                let id = [(names::ID, Some(message_id.as_str()))];
+                publish.frame =
+                    publish.frame.with_attributes(&id, &Limits::GATEWAY).map_err(AdaptError::from)?;
+            }
+        }
+        Ok((publish, message_id))
+    }
+
+    fn store_once(&self, publish: &mut Publish, key: &str) -> Result<(), Failure> {
+        // The broker remembers a key through the message's record in the log.
+        if !publish.persistent {
+            return Err(Failure::field(
+                "idempotencyKey",
+                "has no effect on a message that is not persistent",
+            ));
+        }
+        let account = self.principal.as_ref().map_or(0, Principal::account);
+        let publisher = Publisher { vhost: &self.vhost, user: &self.user, account };
+        Ok(deduplicate(publish, publisher, key.as_bytes())?)
     }
 
     /// Returns the exchange and routing key. `queueName` selects the default exchange.
@@ -191,6 +230,7 @@ impl Handler {
             message_id: id,
             routed: published.routed,
             queues: published.queues,
+            duplicate: published.duplicate,
             exchange_name,
             routed_queues: exchange_name.map(|_| published.queues),
         };
@@ -206,7 +246,11 @@ impl Handler {
         let Reply::Published(published) = reply else { return Err(UnexpectedReply) };
         let offset = published.offset.map(|offset| offset.0);
         let cursor = published.cursor.map(|cursor| cursor.to_string());
-        put_success(request_id, out, &TopicConfirm { message_id, offset, cursor });
+        put_success(
+            request_id,
+            out,
+            &TopicConfirm { message_id, duplicate: published.duplicate, offset, cursor },
+        );
         Ok(())
     }
 }

@@ -23,7 +23,9 @@ use serde_json::{Value, json};
 
 use super::Op;
 use super::sdk_errors::general_code;
-use super::table::{Command, DEFAULT_FALSE, DEFAULT_TRUE, OPTIONAL, PASSIVE, REQUIRED, field};
+use super::table::{
+    Command, DEFAULT_FALSE, DEFAULT_TRUE, IDEMPOTENCY_KEY, OPTIONAL, PASSIVE, REQUIRED, field,
+};
 use crate::errors::{Code, Failure};
 use crate::json;
 use crate::limits::{DELAY_MS_MAX, PAYLOAD_BYTES_MAX};
@@ -49,6 +51,7 @@ const PUBLISH: &[Field] = &[
     field(Key::Mandatory, "mandatory", Kind::Flag, DEFAULT_FALSE),
     field(Key::Persistent, "persistent", Kind::Flag, DEFAULT_TRUE),
     field(Key::Delay, "delay", Kind::Integer(0, DELAY_MS_MAX), OPTIONAL),
+    IDEMPOTENCY_KEY,
 ];
 
 const QUEUE_DECLARE: &[Field] = &[

@@ -64,9 +64,14 @@ impl Handler {
             (None, Some(tags)) => tags.iter().map(|tag| find(tag)).collect::<Result<_, _>>()?,
             (None, None) => return Err(payload.missing(Key::DeliveryTag)),
         };
+        let delay_ms = payload.integer(Key::Delay).and_then(|ms| u64::try_from(ms).ok()).unwrap_or_default();
+        if delay_ms > 0 && tags.iter().any(|tag| self.streams.contains(tag.consumer)) {
+            return Err(Failure::field("delay", "has no effect, because a stream does not deliver again"));
+        }
         let outcome = match verb {
             Verb::Ack => Outcome::Ack,
-            _ if payload.flag(Key::Requeue) => Outcome::Requeue { delay_ms: 0 },
+            _ if payload.flag(Key::Requeue) => Outcome::Requeue { delay_ms },
+            _ if delay_ms > 0 => return Err(Failure::field("delay", "requires 'requeue' to be true")),
             _ => Outcome::Reject,
         };
         let mut leases: BTreeMap<ConsumerId, Vec<Seq>> = BTreeMap::new();

@@ -230,7 +230,9 @@ impl Handler {
         let origin = &event.origin;
         // An ephemeral event has no offset, so it is not part of the stream.
         if event.is_ephemeral()
-            || !self.streams.matches(consumer, &Egress { envelope, frame, origin, headers: &self.headers })
+            || !self
+                .streams
+                .matches(consumer, &Egress { envelope, frame, origin, headers: self.adaptors.headers() })
         {
             return true;
         }
@@ -253,8 +255,8 @@ impl Handler {
             tag,
             consumer_tag: Some(&entry.tag),
             adaptor: &*self.adaptor,
-            headers: &self.headers,
-            converter: &self.converter,
+            headers: self.adaptors.headers(),
+            converter: self.adaptors.converter(),
             accept: entry.accept,
             dialect: self.dialect,
             end: "}",

@@ -5,8 +5,8 @@
 use crate::commands::Op;
 use crate::errors::Failure;
 use crate::limits::{
-    CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PATTERNS_PER_SUBSCRIPTION_MAX, PAYLOAD_BYTES_MAX, REWIND_MAX,
-    SLOW_EVENTS_MAX, TAGS_PER_COMMAND_MAX,
+    CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, NACK_DELAY_MS_MAX, PATTERNS_PER_SUBSCRIPTION_MAX, PAYLOAD_BYTES_MAX,
+    REWIND_MAX, SLOW_EVENTS_MAX, TAGS_PER_COMMAND_MAX,
 };
 use crate::schema::{Field, Key, Kind, Presence};
 
@@ -23,7 +23,8 @@ impl Command {
     pub(super) fn advise(&self, failure: Failure) -> Failure {
         let advice = match (self.op, failure.field.as_str()) {
             (Op::TopicPublish, "delay") => "use PUBLISH with an x-delayed-message exchange",
-            (Op::TopicSubscribe, "filter" | "group" | "presence") => "subscribe over SSE or WebSocket",
+            (Op::TopicSubscribe | Op::Consume, "group") => "use GROUP_CONSUME",
+            (Op::TopicSubscribe, "presence") => "subscribe over SSE or WebSocket",
             (Op::TopicSubscribe, "since") => "pass the time as 'from'",
             (Op::TopicSubscribe, "cursor") => "pass the cursor as 'from'",
             _ => return failure,
@@ -71,6 +72,8 @@ pub(super) const PASSIVE: Field = field(Key::Passive, "passive", Kind::Flag, DEF
     Key::Type,
 ]);
 
+pub(super) const IDEMPOTENCY_KEY: Field = field(Key::IdempotencyKey, "idempotencyKey", Kind::Name, OPTIONAL);
+
 const DELIVERY_TAG: Field =
     field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL).excluding(&[Key::DeliveryTags]);
 
@@ -107,6 +110,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Mandatory, "mandatory", Kind::Flag, DEFAULT_FALSE),
             field(Key::Persistent, "persistent", Kind::Flag, OPTIONAL),
             field(Key::Delay, "delay", Kind::Integer(0, DELAY_MS_MAX), OPTIONAL),
+            IDEMPOTENCY_KEY,
         ],
     ),
     command(
@@ -130,7 +134,9 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Properties, "properties", Kind::Object, OPTIONAL),
             field(Key::Headers, "headers", Kind::Object, OPTIONAL),
             field(Key::Persistent, "persistent", Kind::Flag, DEFAULT_TRUE),
-            field(Key::Ephemeral, "ephemeral", Kind::Flag, OPTIONAL).excluding(&[Key::Persistent]),
+            field(Key::Ephemeral, "ephemeral", Kind::Flag, OPTIONAL)
+                .excluding(&[Key::Persistent, Key::IdempotencyKey]),
+            IDEMPOTENCY_KEY,
         ],
     ),
     command(
@@ -142,6 +148,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::DeliveryTags, "deliveryTags", Kind::Texts(TAGS_PER_COMMAND_MAX), OPTIONAL),
             field(Key::Requeue, "requeue", Kind::Flag, DEFAULT_TRUE),
             field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Delay, "delay", Kind::Integer(0, NACK_DELAY_MS_MAX), OPTIONAL),
         ],
     ),
     command(
@@ -260,6 +267,23 @@ pub(crate) const COMMANDS: &[Command] = &[
         ],
     ),
     command(
+        Op::GroupConsume,
+        "GROUP_CONSUME",
+        &[],
+        &[
+            field(Key::Topic, "topic", Kind::Name, REQUIRED),
+            field(Key::Group, "group", Kind::Name, REQUIRED),
+            field(Key::From, "from", Kind::Name, OPTIONAL),
+            field(Key::Filter, "filter", Kind::Any, OPTIONAL),
+            field(Key::Distribution, "distribution", Kind::Name, OPTIONAL),
+            field(Key::Member, "member", Kind::Name, OPTIONAL),
+            field(Key::ConsumerTag, "consumerTag", Kind::Name, OPTIONAL),
+            field(Key::AutoAck, "autoAck", Kind::Flag, DEFAULT_FALSE).excluding(&[Key::Prefetch]),
+            field(Key::Prefetch, "prefetch", Kind::Integer(0, 65_535), OPTIONAL),
+            field(Key::Accept, "accept", Kind::Name, OPTIONAL),
+        ],
+    ),
+    command(
         Op::Cancel,
         "CANCEL",
         &["UNSUBSCRIBE"],
@@ -279,6 +303,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Accept, "accept", Kind::Name, OPTIONAL),
             field(Key::Slow, "slow", Kind::Name, OPTIONAL),
             field(Key::Buffer, "buffer", Kind::Integer(1, SLOW_EVENTS_MAX), OPTIONAL),
+            field(Key::Filter, "filter", Kind::Any, OPTIONAL),
         ],
     ),
     command(

@@ -6,6 +6,7 @@
 use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::Egress;
 use framegate_adaptor_api::session::{Held, Subscribed};
+use framegate_broker::feed::{From as Start, StartFilter};
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Cursor, FeedEvent, FeedItem, Request, RequestId, Subscribe,
 };
@@ -46,13 +47,21 @@ impl Handler {
                 .check_patterns(&patterns, &self.vhost)
                 .inspect_err(|error| call.out.report_refusal(error))?;
         }
-        let _memory = self.charge_patterns(patterns.len(), call.out)?;
-        let subscription = Subscription { id, patterns: patterns.len(), accept, slow, sent: None, _memory };
+        let mut memory = self.charge_patterns(patterns.len(), call.out)?;
+        let filter = self.parse_filter(payload, &mut memory, call.out)?;
+        // `rewind` counts only the events that match.
+        let start_filter = filter
+            .clone()
+            .filter(|_| matches!(from, Start::Last(_)))
+            .map(|filter| StartFilter(Box::new(move |event| filter.matches(event))));
+        let subscription =
+            Subscription { id, patterns: patterns.len(), accept, filter, slow, sent: None, _memory: memory };
         let consumer = self.topics.add(subscription).ok_or_else(|| {
             Failure::new(Code::RateLimited, "This connection has used up its consumer numbers; open another")
         })?;
         self.topics.starting = Some(self.in_progress.add(call.request_id, Continuation::Subscribing));
-        call.out.subscribe.push((consumer, Subscribe { patterns, from: from.with_loss_notice() }));
+        let request = Subscribe { patterns, from: from.with_loss_notice() };
+        call.out.subscribe_filtered(consumer, request, start_filter);
         Ok(())
     }
 
@@ -120,12 +129,18 @@ impl Handler {
                 return true;
             }
         };
+        if subscription.filter.as_ref().is_some_and(|filter| !filter.matches(event)) {
+            return true;
+        }
         let envelope = &event.envelope;
         let frame = &event.frame;
         let origin = &event.origin;
-        let message = Egress { envelope, frame, origin, headers: &self.headers };
-        let conversion =
-            Conversion { adaptor: &*self.adaptor, converter: &self.converter, accept: subscription.accept };
+        let message = Egress { envelope, frame, origin, headers: self.adaptors.headers() };
+        let conversion = Conversion {
+            adaptor: &*self.adaptor,
+            converter: self.adaptors.converter(),
+            accept: subscription.accept,
+        };
         let begin = |out: &mut Output<'_>| {
             let packet = begin_event("TOPIC_MESSAGE", out);
             let mut object = Object::begin(out.buffer());

@@ -1,11 +1,45 @@
-//! Parses the options of TOPIC_SUBSCRIBE, which have the names and values of SSE's parameters.
+//! Parses the options of TOPIC_SUBSCRIBE and GROUP_CONSUME, which have the names and values of SSE's parameters.
 
+use std::sync::Arc;
+
+use framegate_adaptor_api::internal::{BrokerHooks, EventFilter};
+use framegate_adaptor_api::session::Held;
 use framegate_broker::feed::From as Start;
-use framegate_broker::{Cursor, Name, Offset, SlowConsumerPolicy};
+use framegate_broker::json::{TREE_BYTES_MAX, tree_bytes};
+use framegate_broker::{Cursor, GroupStart, Name, Offset, SlowConsumerPolicy};
 
+use super::consume::parse_accept;
 use crate::errors::{Failure, truncated};
+use crate::handler::Handler;
 use crate::limits::SLOW_EVENTS_DEFAULT;
+use crate::output::Output;
 use crate::schema::{Key, Payload};
+
+impl Handler {
+    /// Parses `filter`, and charges it to `memory`.
+    pub(super) fn parse_filter(
+        &self,
+        payload: &Payload<'_>,
+        memory: &mut Held,
+        out: &Output<'_>,
+    ) -> Result<Option<Arc<dyn EventFilter>>, Failure> {
+        let Some(text) = payload.raw(Key::Filter).filter(|raw| *raw != "null") else { return Ok(None) };
+        let invalid = |reason: String| Failure::field("filter", format_args!("{reason:.500}"));
+        let Some(parse) = BrokerHooks::collect().event_filter else {
+            return Err(invalid("needs the protocol cloudevents, which this server lacks".to_owned()));
+        };
+        let bytes = tree_bytes(text.as_bytes());
+        if bytes > TREE_BYTES_MAX {
+            return Err(invalid(format!(
+                "has too many values: it needs {bytes} bytes, of at most {TREE_BYTES_MAX}"
+            )));
+        }
+        out.hold(memory, bytes)?;
+        let json: serde_json::Value = framegate_broker::json::parse(text.as_bytes())
+            .map_err(|error| invalid(format!("cannot be read: {error}")))?;
+        parse(&json, parse_accept(payload)?, &self.adaptors, &self.server).map(Some).map_err(invalid)
+    }
+}
 
 pub(super) fn parse_patterns(payload: &Payload<'_>) -> Result<Vec<Name>, Failure> {
     match (payload.text(Key::Topic), payload.texts(Key::Topics)) {
@@ -30,6 +64,20 @@ pub(super) fn parse_start(payload: &Payload<'_>, patterns: &[Name]) -> Result<St
         Some(start) => Ok(start),
         None => {
             let expected = "latest, earliest, last_per_topic, a cursor, offset:N or an RFC 3339 time";
+            Err(Failure::field("from", format_args!("must be {expected}, not '{}'", truncated(text))))
+        }
+    }
+}
+
+pub(super) fn parse_group_start(payload: &Payload<'_>) -> Result<GroupStart, Failure> {
+    let text = payload.text(Key::From).unwrap_or("latest");
+    match parse_position(text) {
+        Some(Start::Latest) => Ok(GroupStart::Latest),
+        Some(Start::Earliest) => Ok(GroupStart::Earliest),
+        Some(Start::Offset(offset)) => Ok(GroupStart::Offset(offset)),
+        Some(Start::Time(ms)) => Ok(GroupStart::Time(ms)),
+        _ => {
+            let expected = "latest, earliest, offset:N or an RFC 3339 time";
             Err(Failure::field("from", format_args!("must be {expected}, not '{}'", truncated(text))))
         }
     }
