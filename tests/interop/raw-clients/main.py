@@ -8,6 +8,8 @@ import threading
 import traceback
 import urllib.request
 
+import kills
+
 DOCS = pathlib.Path(__file__).resolve().parents[3] / "docs"
 LINES_MAX = 30
 TIMEOUT_SECONDS = 60
@@ -94,6 +96,14 @@ def msgpack_client_reports_a_refused_login():
     assert (result.returncode, result.stderr) == (1, "Invalid token\n"), result
 
 
+def manual_shows_the_reliable_client():
+    assert (DOCS / "examples/reliable_client.py").read_text() in (DOCS / "protocols/messagex.md").read_text()
+
+
+def reliable_client_delivers_10000_events_once_through_two_kills():
+    kills.deliver_through_kills(DOCS / "examples/reliable_client.py")
+
+
 CHECKS = [
     clients_have_at_most_30_lines,
     manual_leads_with_each_client,
@@ -103,6 +113,8 @@ CHECKS = [
     msgpack_client_sends_a_timestamp_as_a_float,
     json_client_reports_a_refused_login,
     msgpack_client_reports_a_refused_login,
+    manual_shows_the_reliable_client,
+    reliable_client_delivers_10000_events_once_through_two_kills,
 ]
 
 failed = 0
