@@ -36,3 +36,4 @@ mod storage_faults;
 #[allow(dead_code, reason = "the wire tests use the rest")]
 #[path = "../wire/tls/authority.rs"]
 mod tls_authority;
+mod udp;

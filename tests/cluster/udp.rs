@@ -29,7 +29,9 @@ fn a_standby_forwards_datagrams_and_their_replies() {
     for node in [&owner, &standby] {
         wait_for_owner(node, 0, "g1");
     }
-    wait_until("the old link to close", || (standby.metric("framegate_cluster_links_open") == 0.0).then_some(()));
+    wait_until("the old link to close", || {
+        (standby.metric("framegate_cluster_links_open") == 0.0).then_some(())
+    });
     // Each peer keeps its address, and gets a new session on the new owner.
     for peer in [&peer, &direct] {
         assert_eq!(peer.call("PUSH q x\nCOUNT"), "2");

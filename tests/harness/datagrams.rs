@@ -13,7 +13,11 @@ impl SimpleProtocol for Datagrams {
     /// The answer, if it is not empty.
     type Context = String;
 
-    fn parse(&mut self, input: &mut Input<'_>, commands: &mut Commands<'_, String>) -> Result<(), ParseError> {
+    fn parse(
+        &mut self,
+        input: &mut Input<'_>,
+        commands: &mut Commands<'_, String>,
+    ) -> Result<(), ParseError> {
         let words: Vec<&str> = input.line()?.split(' ').collect();
         self.packets += 1;
         match words[..] {

@@ -25,6 +25,7 @@ const TEST_FEATURES: &[&str] = &[
     "refuse_marked",
     "kind = 'memory'",
     "bystander",
+    "datagrams",
     "lines",
     "packets",
     "probe",

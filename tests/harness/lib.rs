@@ -22,6 +22,7 @@ pub mod pusher;
 pub mod receiver;
 pub mod sharding;
 pub mod sse;
+pub mod udp;
 pub mod wait;
 pub mod websocket;
 

@@ -3,6 +3,7 @@
 
 mod allocator;
 mod counting;
+mod datagrams;
 #[path = "../../docs/examples/lines.rs"]
 mod lines;
 mod memory_engine;

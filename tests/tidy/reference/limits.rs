@@ -12,6 +12,7 @@ const FILES: &[&str] = &[
     "gateway/management/src/identity/limits.rs",
     "gateway/server/src/auth/jwt/limits.rs",
     "gateway/server/src/auth/jwt/service/limits.rs",
+    "gateway/server/src/listeners/udp/limits.rs",
     "adaptors/mqtt/src/bridge/limits.rs",
     "adaptors/api/src/driver/limits.rs",
     "adaptors/cloudevents/src/limits.rs",

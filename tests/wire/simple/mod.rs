@@ -11,6 +11,7 @@ mod scripted;
 mod sequence;
 mod timers;
 mod tracker;
+mod udp;
 
 use harness::lines::Lines;
 use harness::{Gateway, Options};

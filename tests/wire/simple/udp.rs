@@ -40,7 +40,9 @@ fn wait_for_problem(gateway: &Gateway, detail: &str) {
     wait_until(detail, || {
         let list = gateway.admin().get("/problems");
         let mut problems = list["problems"].as_array().expect("a list").iter();
-        problems.any(|problem| problem["reason"] == "limit" && problem.to_string().contains(detail)).then_some(())
+        problems
+            .any(|problem| problem["reason"] == "limit" && problem.to_string().contains(detail))
+            .then_some(())
     });
 }
 
@@ -66,7 +68,9 @@ fn each_peer_is_a_connection_and_each_packet_is_a_datagram() {
     let expected = json!({"protocol": "datagrams", "listener": "datagrams-udp", "peer": first.address()});
     let peer = peers.iter().find(|peer| includes(peer, &expected)).expect("the peer");
     gateway.admin().delete(&format!("/connections/{}", peer["id"]));
-    wait_until("the close", || self::peers(&gateway).iter().all(|other| other["id"] != peer["id"]).then_some(()));
+    wait_until("the close", || {
+        self::peers(&gateway).iter().all(|other| other["id"] != peer["id"]).then_some(())
+    });
     assert_eq!(first.call("COUNT"), "1");
 
     let address = gateway.address("datagrams-udp");
@@ -90,7 +94,8 @@ fn the_datagrams_after_a_close_go_to_a_new_session() {
 
 #[test]
 fn an_idle_peer_is_forgotten_and_a_stop_does_not_wait_for_one() {
-    let mut gateway = start("udp.idle_timeout_ms = 100\n[listeners.patient]\nkind = 'datagrams-udp'\naddr = '127.0.0.1:0'");
+    let mut gateway =
+        start("udp.idle_timeout_ms = 100\n[listeners.patient]\nkind = 'datagrams-udp'\naddr = '127.0.0.1:0'");
     let patient = Udp::open(&gateway.address("patient"));
     let peer = open(&gateway);
     assert_eq!([&patient, &peer].map(|peer| peer.call("COUNT")), ["1", "1"]);
@@ -176,7 +181,9 @@ fn the_drops_of_the_kernel_are_counted() {
 
 #[test]
 fn a_peer_is_sent_no_more_than_it_has_sent() {
-    let gateway = start("[listeners.generous]\nkind = 'datagrams-udp'\naddr = '127.0.0.1:0'\nudp.amplification_max = 10000");
+    let gateway = start(
+        "[listeners.generous]\nkind = 'datagrams-udp'\naddr = '127.0.0.1:0'\nudp.amplification_max = 10000",
+    );
     let peer = open(&gateway);
     assert_eq!(peer.call("FILL 6").len(), 6);
     peer.send("FILL 7");
@@ -225,7 +232,8 @@ fn a_peer_has_only_the_rights_of_the_listeners_user() {
 #[test]
 fn the_configuration_is_checked() {
     let udp = "[listeners.datagrams-udp]\naddr = '127.0.0.1:7202'\n";
-    let printed = check(udp, &[], &["--listen", "datagrams=127.0.0.1:7202"]).expect("TCP and UDP on one port");
+    let printed =
+        check(udp, &[], &["--listen", "datagrams=127.0.0.1:7202"]).expect("TCP and UDP on one port");
     let defaults = "[listeners.datagrams-udp.udp]\nidle_timeout_ms = 120000\namplification_max = 1\n";
     assert!(printed.contains(defaults) && !printed.contains("[listeners.datagrams.udp]"), "{printed}");
     for (config, expected) in [
@@ -236,7 +244,10 @@ fn the_configuration_is_checked() {
         ("udp.amplification_max = 0", "udp.amplification_max = 0: must be from 1 to 65535"),
         ("[listeners.http.udp]", "listeners.http.udp = {..}: applies only to UDP listeners"),
         ("[listeners.b]\nkind = 'datagrams-udp'\naddr = '127.0.0.1:7202'", "both use port 7202"),
-        ("[listeners.b]\nkind = 'datagrams-udp'\naddr = '0.0.0.0:1'", "not a loopback address and no credentials"),
+        (
+            "[listeners.b]\nkind = 'datagrams-udp'\naddr = '0.0.0.0:1'",
+            "not a loopback address and no credentials",
+        ),
     ] {
         let error = check(format!("{udp}{config}"), &[], &[]).expect_err(config);
         assert!(error.contains(expected), "{error}");
