@@ -20,15 +20,32 @@ fn plugin(name: &str) -> [&'static Protocol; 1] {
 }
 
 #[test]
-fn the_guide_opens_with_the_whole_line_protocol_and_both_examples_are_short() {
+fn both_examples_are_short() {
     // rustfmt follows the `mod` lines above, so these are formatted lines.
     let lines = include_str!("../../../docs/examples/lines.rs");
     let redis = include_str!("../../../docs/examples/redis.rs");
     assert!(lines.lines().count() <= 100, "{} lines", lines.lines().count());
     assert!(redis.lines().count() <= 200, "{} lines", redis.lines().count());
-    let first_block =
-        include_str!("../../../docs/guides/plugins.md").split("```").nth(1).expect("a code block");
-    assert_eq!(first_block.split_once('\n').expect("a fence").1, lines);
+}
+
+/// A block that is marked `excerpt=FILE` has lines of that example, in their order. It may add comments.
+#[test]
+fn the_guide_quotes_the_examples() {
+    let guide = include_str!("../../../docs/guides/plugins.md");
+    assert!(guide.contains(include_str!("../../../docs/examples/lines.rs")));
+    assert!(guide.contains(include_str!("../../../docs/examples/hl7_decoder.py")));
+    let excerpts: Vec<_> =
+        guide.split("```").filter_map(|block| block.split_once(" excerpt=")?.1.split_once('\n')).collect();
+    assert!(!excerpts.is_empty());
+    for (file, excerpt) in excerpts {
+        let path = format!("{}/../docs/examples/{file}", env!("CARGO_MANIFEST_DIR"));
+        let source = std::fs::read_to_string(path).expect(file);
+        let mut source = source.lines().map(str::trim);
+        for line in excerpt.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//"))
+        {
+            assert!(source.any(|other| other == line), "{file} lacks {line:?}");
+        }
+    }
 }
 
 #[test]
