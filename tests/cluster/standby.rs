@@ -365,3 +365,20 @@ fn a_tls_link_needs_a_trusted_or_shared_certificate() {
         "listeners.cluster.tls on all nodes or on none",
     );
 }
+
+#[test]
+fn a_plugins_route_publishes_once_as_its_listeners_user_through_any_node() {
+    let nats = Nats::single();
+    let config = "listeners.syslog-http = { addr = '127.0.0.1:0', anonymous_user = 'devices' }\n\
+                  auth.users = [{ name = 'devices', scopes = ['write:topic:syslog'] }]\n\
+                  auth.anonymous_read = ['syslog']\n";
+    let [owner, standby] = start(&nats, config);
+    for (node, text) in [(&standby, "first"), (&owner, "first"), (&standby, "last")] {
+        let client = node.http_on("syslog-http").header("idempotency-key", text);
+        client.send_bytes("POST /messages", text.as_bytes()).expect_status(202);
+    }
+    let mut events = standby.http().subscribe("topic=syslog&from=earliest");
+    for text in ["first", "last"] {
+        assert_eq!(events.next_event().json()["data"], text);
+    }
+}
