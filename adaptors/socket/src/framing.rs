@@ -170,9 +170,10 @@ impl Reader {
         let piece = &buffered[..buffered.len().min(PIECE_BYTES)];
         let (len, next) = match find(piece, end) {
             Some(index) => (index + end.len(), Self::BetweenPackets),
+            // The next datagram starts a new packet.
+            None if input.has_ended() && piece.len() == buffered.len() => (piece.len(), Self::BetweenPackets),
             // The last bytes may be the start of the delimiter.
             None if piece.len() >= end.len() => (piece.len() + 1 - end.len(), Self::DiscardingToDelimiter),
-            None if input.has_ended() => (piece.len(), Self::DiscardingToDelimiter),
             // This read fails, and so waits for more input.
             None => (end.len(), *self),
         };

@@ -1,8 +1,10 @@
 //! The compliance suite, with each framing.
 
-use framegate_adaptor_api::Protocol;
 use framegate_adaptor_api::compliance::{Scenario, Transcripts, check_scenarios, check_sessions};
 use framegate_adaptor_api::serde_json::{Value, json};
+use framegate_adaptor_api::session::SessionContext;
+use framegate_adaptor_api::testing::{SessionScript, session_context};
+use framegate_adaptor_api::{Protocol, Serve};
 use framegate_socket as _;
 
 /// Returns the settings of each framing, with a packet.
@@ -23,6 +25,29 @@ fn framings(has_replies: bool) -> [(Value, Vec<u8>); 3] {
 
 fn plugins() -> [&'static Protocol; 1] {
     [Protocol::find("socket").expect("a registered protocol")]
+}
+
+/// Opens a session of the listener kind `kind`, with the smallest message limit.
+fn open(kind: &'static str, settings: Value) -> SessionScript {
+    let context = session_context(kind, settings).expect("the registry");
+    let context = SessionContext { message_bytes_max: 4096, ..context };
+    let open = plugins()[0].mounts.iter().find_map(|mount| match (kind, &mount.serve) {
+        ("socket", Serve::Stream(open)) | ("socket-udp", Serve::Datagram(open)) => Some(*open),
+        _ => None,
+    });
+    let mut script = SessionScript::new(open.expect("a mount")(&context));
+    script.open();
+    script
+}
+
+#[test]
+fn an_oversized_line_ends_with_its_datagram() {
+    for len in [5000, 40_000] {
+        let mut script = open("socket-udp", json!({"topic": "t", "framing": "lines"}));
+        script.datagram(&vec![b'x'; len]);
+        script.datagram(b"next");
+        assert_eq!(script.take_requests().len(), 1, "{len}");
+    }
 }
 
 #[test]
