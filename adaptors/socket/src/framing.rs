@@ -124,11 +124,17 @@ impl Reader {
         input: &mut Input<'a>,
         bytes_max: usize,
     ) -> Result<Found<'a>, ParseError> {
+        // Many senders put a line break after each packet. Left unread, it would time out as an unfinished packet.
+        let is_padding =
+            |byte: &&u8| byte.is_ascii_whitespace() && start.first().is_some_and(|first| first != *byte);
+        let padding = input.buffered().iter().take(PIECE_BYTES).take_while(is_padding).count();
+        if padding > 0 {
+            return input.take(padding).map(|_| NOTHING);
+        }
         if exceeds(input, end, bytes_max) {
             return self.discard_to(end, input).map(|()| Found::TooLarge);
         }
         if is_unterminated(input, end) {
-            // Many senders put a line break after each packet.
             let is_blank = input.buffered().trim_ascii().is_empty();
             self.discard_to(end, input)?;
             return Ok(if is_blank { NOTHING } else { Found::Invalid(TRUNCATED) });

@@ -1,4 +1,4 @@
-//! The compliance suite, with each framing.
+//! The compliance suite, with each framing, and what a session leaves unread.
 
 use framegate_adaptor_api::compliance::{Scenario, Transcripts, check_scenarios, check_sessions};
 use framegate_adaptor_api::serde_json::{Value, json};
@@ -47,6 +47,17 @@ fn an_oversized_line_ends_with_its_datagram() {
         script.datagram(&vec![b'x'; len]);
         script.datagram(b"next");
         assert_eq!(script.take_requests().len(), 1, "{len}");
+    }
+}
+
+#[test]
+fn a_line_break_after_a_packet_does_not_start_an_unfinished_one() {
+    for start in ["\x0b", "\t"] {
+        let settings = json!({"topic": "t", "start": start, "delimiter": "\x1c\r", "replies": false});
+        let mut script = open("socket", settings);
+        script.feed(format!("{start}a\x1c\r\r\n").repeat(2).as_bytes());
+        assert_eq!(script.take_requests().len(), 2, "{start:?}");
+        assert_eq!(script.rest(), b"", "{start:?}");
     }
 }
 
