@@ -215,7 +215,7 @@ impl Protocol {
         Self { counters: Some(Counters { read, help }), ..self }
     }
 
-    /// Starts a background task once for each TCP listener, after all listeners are bound.
+    /// Starts a background task once for each TCP or UDP listener, after all listeners are bound.
     ///
     /// `start` must not block, and the task must end when [`HttpContext::stopping`] becomes `true`. The task
     /// [publishes](HttpContext::publish) as the listener's user. In a cluster, it runs on the owner of the listener's vhost.
