@@ -90,6 +90,7 @@ pub(crate) struct MessagexSession {
     /// Whether input has arrived since the last tick.
     received_input: bool,
     last_input: Duration,
+    last_tick: Duration,
     /// The time in which the broker could not serve this client, which ack timeouts do not count.
     unserved: Duration,
 }
@@ -116,6 +117,7 @@ impl MessagexSession {
             has_greeted: false,
             received_input: false,
             last_input: Duration::ZERO,
+            last_tick: Duration::ZERO,
             unserved: Duration::ZERO,
         }
     }
@@ -614,6 +616,11 @@ impl Session for MessagexSession {
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         if std::mem::take(&mut self.received_input) {
             self.last_input = now;
+        }
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.last_tick, now));
+        if self.blocked.is_some() {
+            // An ACK waits behind a blocked publish, so a timeout would use up the message's deliveries.
+            self.unserved += elapsed;
         }
         match &mut self.state {
             State::AwaitingAuth | State::LoggingIn(_) if !self.anonymous => {

@@ -8,6 +8,8 @@ use harness::messagex::MessageX;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
+use crate::messagex::sdk::log_in;
+
 /// A server with the queue `q`, whose disk space can be made low.
 struct Server {
     gateway: Gateway,
@@ -19,7 +21,8 @@ impl Server {
         let dir = tempfile::tempdir().expect("temporary directory");
         let faults = format!("low-when={}", dir.path().join("low").display());
         let options = Options::default().env("FRAMEGATE_FAULTS", &faults);
-        let gateway = Gateway::start_with(options.config("[limits]\nlook_every_ms = 10\n"));
+        let config = "[limits]\nlook_every_ms = 10\n[protocols.messagex]\nack_timeout_ms = 500\n";
+        let gateway = Gateway::start_with(options.config(config));
         gateway.admin().post("/queues", json!({"name": "q"}));
         Self { gateway, dir }
     }
@@ -133,4 +136,31 @@ fn a_half_closed_publisher_is_refused_only_while_it_is_blocked() {
     client.socket().shutdown(Shutdown::Write).expect("half-close");
     client.try_response(&id).expect("response").expect("success");
     assert_eq!(server.stored(), json!(["input", "unblocked", "last"]));
+}
+
+#[test]
+fn an_sdk_delivery_does_not_time_out_while_its_ack_is_blocked() {
+    let server = Server::start();
+    let mut publisher = server.connect("publisher");
+    publisher.declare("clock");
+    for queue in ["q", "clock"] {
+        publisher.publish(queue, &json!("input"));
+    }
+    let mut worker = log_in(&server.gateway);
+    server.set_blocked(true);
+    worker.try_send("CONSUME", json!({"queueName": "q"})).expect("send");
+    send(&mut worker, "output");
+    let events = [worker.event(), worker.event()];
+    let delivery = events.iter().find(|event| event["event"] == "MESSAGE_DELIVERED").expect("a delivery");
+    let ack =
+        worker.try_send("ACK", json!({"deliveryTag": delivery["payload"]["deliveryTag"]})).expect("send");
+
+    // Another consumer's deliveries show that the timeout has passed twice.
+    let mut clock = log_in(&server.gateway);
+    clock.ok("CONSUME", json!({"queueName": "clock"}));
+    for _ in 0..3 {
+        clock.delivery();
+    }
+    server.set_blocked(false);
+    worker.try_response(&ack).expect("response").expect("success");
 }
