@@ -6,8 +6,8 @@ use framegate_adaptor_api::serde_json::json;
 use framegate_adaptor_api::tracing;
 
 use crate::PEER;
-use crate::content_type::JSON;
-use crate::framing::{Found, Framing, Reader};
+use crate::content_type::{JSON, detect};
+use crate::framing::{Found, Framing, Reader, TRUNCATED};
 use crate::settings::{Keys, Kind, Settings};
 
 const OPEN_TYPE: &str = "framegate.socket.open";
@@ -21,6 +21,8 @@ pub(crate) struct Connection {
     peer: String,
     reader: Reader,
     packet_bytes_max: usize,
+    /// Whether a packet has been read.
+    has_read: bool,
     /// Whether a line of the datagram that is answered next has been refused.
     has_refusal: bool,
 }
@@ -57,8 +59,11 @@ impl SimpleProtocol for Connection {
         let has_answer = self.settings.answer.is_some();
         let context = if has_answer && !self.is_udp { Context::Answered } else { Context::Unanswered };
         match self.reader.read(&self.settings.framing, input, self.packet_bytes_max)? {
-            Found::Packet([]) => {}
-            Found::Packet(packet) => {
+            Found::Packet([]) | Found::LastLine([]) => {}
+            Found::LastLine(line) if self.may_be_cut(line) => {
+                commands.push(Command::Fail(TRUNCATED), context)
+            }
+            Found::Packet(packet) | Found::LastLine(packet) => {
                 let attributes = [(DATACONTENTTYPE, self.settings.content_type(packet)), (PEER, &*self.peer)];
                 let publish = Command::publish(&self.settings.topic, packet).attributes(&attributes);
                 commands.push(self.addressed(publish), context);
@@ -66,6 +71,7 @@ impl SimpleProtocol for Connection {
             Found::TooLarge => commands.push(Command::too_large(self.packet_bytes_max), context),
             Found::Invalid(reason) => commands.push(Command::Fail(reason), context),
         }
+        self.has_read = true;
         if has_answer && self.is_udp && input.buffered().is_empty() {
             commands.push(Command::Noop, Context::Answered);
         }
@@ -106,6 +112,11 @@ impl SimpleProtocol for Connection {
 }
 
 impl Connection {
+    /// A sender that crashes, or a node that stops forwarding, ends the input like a sender that has finished.
+    fn may_be_cut(&self, last_line: &[u8]) -> bool {
+        !self.is_udp && self.has_read && detect(last_line) != JSON
+    }
+
     /// Publishes a connection event. Its data repeats the attributes, for consumers whose protocol has none.
     fn announce(&self, event_type: &str, name: &str, commands: &mut Commands<'_, Context>) {
         let Some(topic) = &self.settings.connection_topic else { return };

@@ -8,7 +8,7 @@ use memchr::memmem::find;
 
 /// The most that one read discards. It is below the limit of a packet without a message.
 const PIECE_BYTES: usize = 16 * 1024;
-const TRUNCATED: &str = "the connection ended within a packet";
+pub(crate) const TRUNCATED: &str = "the connection ended within a packet";
 
 /// How the end of a packet is recognized.
 #[derive(Debug, Default)]
@@ -63,6 +63,8 @@ impl Framing {
 pub(crate) enum Found<'a> {
     /// A packet without its framing. It is empty if there is nothing to store.
     Packet(&'a [u8]),
+    /// A line that ends with the input, instead of a line break.
+    LastLine(&'a [u8]),
     /// The start of a packet above the size limit.
     TooLarge,
     /// A malformed packet, or its start.
@@ -113,8 +115,12 @@ impl Reader {
         if exceeds(input, b"\n", bytes_max) {
             return self.discard_to(b"\n", input).map(|()| Found::TooLarge);
         }
-        let line = if is_unterminated(input, b"\n") { input.rest()? } else { input.body_until(b"\n")? };
-        Ok(Found::Packet(line.strip_suffix(b"\r").unwrap_or(line)))
+        let without_cr = |line: &'a [u8]| line.strip_suffix(b"\r").unwrap_or(line);
+        Ok(if is_unterminated(input, b"\n") {
+            Found::LastLine(without_cr(input.rest()?))
+        } else {
+            Found::Packet(without_cr(input.body_until(b"\n")?))
+        })
     }
 
     fn delimited<'a>(

@@ -36,7 +36,10 @@ fn fits(packet: &&[u8]) -> bool {
 }
 
 fn lines(input: &[u8]) -> Vec<&[u8]> {
-    split(input, b"\n").filter(fits).map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect()
+    let is_json = |line| matches!(serde_json::from_slice(line), Ok(Value::Array(_) | Value::Object(_)));
+    let end = input.iter().rposition(|byte| *byte == b'\n').filter(|end| !is_json(&input[*end..]));
+    let whole = &input[..end.unwrap_or(input.len())];
+    split(whole, b"\n").filter(fits).map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect()
 }
 
 fn delimited(input: &[u8]) -> Vec<&[u8]> {
@@ -44,7 +47,12 @@ fn delimited(input: &[u8]) -> Vec<&[u8]> {
     if !input.ends_with(b"aab") {
         packets.pop();
     }
-    packets.into_iter().filter(fits).map(|packet| split_once(packet, b"<").1).collect()
+    packets
+        .into_iter()
+        .map(<[u8]>::trim_ascii_start)
+        .filter(fits)
+        .map(|packet| split_once(packet, b"<").1)
+        .collect()
 }
 
 fn prefixed<const N: usize>(mut input: &[u8], length: fn([u8; N]) -> usize) -> Vec<&[u8]> {

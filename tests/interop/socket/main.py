@@ -82,9 +82,9 @@ def run(*command: str, text: str = "") -> str:
 
 
 def lines_from_nc_are_stored_and_answered() -> None:
-    equal(run("nc", "-N", "127.0.0.1", str(port("sensors")), text='{"temp":21.5}\nopen\r\nlast'), "OK\n" * 3)
+    equal(run("nc", "-N", "127.0.0.1", str(port("sensors")), text='{"temp":21.5}\nopen\r\n[3]'), "OK\n" * 3)
     stored = history("in.sensors")
-    equal([event["data"] for event in stored], [{"temp": 21.5}, "open", "last"])
+    equal([event["data"] for event in stored], [{"temp": 21.5}, "open", [3]])
     equal({event["peer"].split(":")[0] for event in stored}, {"127.0.0.1"})
 
 

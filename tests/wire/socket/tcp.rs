@@ -15,8 +15,10 @@ const MLLP: &str = "start = [0x0b]\ndelimiter = \"\\u001c\\r\"";
 
 #[test]
 fn each_listener_splits_its_input_by_its_own_framing() {
-    let cases: [(&str, &str, &[u8], &[&str]); 6] = [
-        ("lines", "", b"a\nb\r\n\n\r\n\xff\0\nlast", &["a", "b", r"\xff\x00", "last"]),
+    let cases: [(&str, &str, &[u8], &[&str]); 8] = [
+        ("text", "", b"a\nb\r\n\n\r\n\xff\0\ncut", &["a", "b", r"\xff\x00"]),
+        ("only", "", b"21.5", &["21.5"]),
+        ("json", "", b"[1]\n[2]", &["[1]", "[2]"]),
         ("strict", "delimiter = \"\\n\"", b"a\r\ncut", &[r"a\r"]),
         (
             "mllp",
@@ -66,7 +68,7 @@ fn a_subscriber_gets_json_as_json_and_other_packets_unchanged() {
 fn a_sender_that_half_closes_has_all_its_lines_stored() {
     let gateway = start("socket", &[("many", "")]);
     let lines = Vec::from_iter((0..20_000).map(|number| number.to_string()));
-    send(&gateway, "many", lines.join("\n").as_bytes());
+    send(&gateway, "many", (lines.join("\n") + "\n").as_bytes());
     let newest = gateway.http().get("/v1/topics/many/history?from=latest&limit=1");
     assert_eq!([&newest[0]["data"], &newest[0]["framegateoffset"]], ["19999", "19999"]);
 }
@@ -84,7 +86,7 @@ fn an_answered_packet_of_a_megabyte_survives_a_kill() {
 fn packets_after_an_oversized_one_are_stored() {
     let large = vec![b'x'; 300_000];
     let cases: [(&str, &str, [&[u8]; 3]); 3] = [
-        ("lines", "", [b"a\n", &large, b"\nb\n"]),
+        ("text", "", [b"a\n", &large, b"\nb\n"]),
         ("mllp", MLLP, [b"\x0ba\x1c\r\x0b", &large, b"\x1c\r\x0bb\x1c\r"]),
         ("length", "length_bytes = 4", [b"\0\0\0\x01a\0\x04\x93\xe0", &large, b"\0\0\0\x01b"]),
     ];
@@ -122,7 +124,7 @@ fn a_device_logs_in_with_its_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path(), "authority");
     let tls = format!("tls = {}", tls_setting(&authority.certify("server"), Some(&authority.file)));
-    let users = "[[auth.users]]\nname = 'CN=sensor'\nscopes = ['write:topic:secure']\n\
+    let users = "[[auth.users]]\nname = 'CN=sensor,O=Tests'\nscopes = ['write:topic:secure']\n\
                  [[auth.tokens]]\nname = 'root'\ntoken = 'root'\nscopes = ['read:topic:secure']\n";
     let secure = listener("secure", "socket", &tls, "topic = 'secure'\nanswer = 'OK'");
     let gateway = Gateway::start_with(Options::default().config(users).config(&secure));
