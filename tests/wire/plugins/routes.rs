@@ -72,12 +72,12 @@ fn a_routes_refusals_have_a_fitting_status_and_are_listed() {
 #[test]
 fn the_user_of_a_plugins_listener_gets_nothing_but_its_routes() {
     let gateway = start();
-    for (route, on_plugin) in
-        [("POST /v1/topics/logs/events", 404), ("GET /admin/v1/queues", 404), ("GET /metrics", 401)]
+    for (route, on_http) in
+        [("POST /v1/topics/logs/events", 401), ("GET /admin/v1/queues", 401), ("GET /metrics", 200)]
     {
         let status =
             |listener: &str| http::Client::new(&gateway.address(listener)).send_bytes(route, b"").status;
-        assert_eq!([status("syslog-http"), status("http")], [on_plugin, 401], "{route}");
+        assert_eq!([status("syslog-http"), status("http")], [404, on_http], "{route}");
     }
     let page = http::Client::new(&gateway.address("syslog-http")).header("origin", "https://example.org");
     assert_eq!(page.send_bytes("POST /messages", b"x").status, 403);

@@ -175,8 +175,8 @@ pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
     }
     let authenticator = audited_authenticator(node, listener, ADMIN);
     let mut router = health::routes(node);
-    // Such a listener may be public on a server without credentials, whose metrics show every name to anyone.
-    if !listener.plan.has_own_credentials() {
+    // These listeners are meant to be public, even on a server without credentials, whose metrics show every name.
+    if !listener.plan.has_own_credentials() && listener.plan.anonymous_user.is_none() {
         router = router.merge(crate::metrics::routes(node, Arc::clone(&authenticator)));
     }
     if listener.plan.kind_name == HTTP {
