@@ -9,7 +9,6 @@ use super::topic_options::parse_group_start;
 use crate::codec::put_failure;
 use crate::errors::{Failure, truncated};
 use crate::handler::Handler;
-use crate::limits::DELAY_MS_MAX;
 use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::Key;
@@ -55,8 +54,7 @@ impl Handler {
         let member_name = payload.text(Key::Member).map(Name::declared).transpose()?;
         let member = Member { name: member_name, filter, ..Member::of(name) };
         // No command extends a lease. As in a queue, it lasts as long as the connection, whatever the group's default.
-        let lease_ms = Some(DELAY_MS_MAX.unsigned_abs());
-        let consume = Consume { lease_ms, ..self.add_consumer(call, topic)? };
+        let consume = Consume { lease_ms: Some(u64::MAX), ..self.add_consumer(call, topic)? };
         if let Some(consumer) = self.consumers.get_mut(consume.consumer) {
             consumer.memory = memory;
         }

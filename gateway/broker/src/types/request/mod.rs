@@ -259,7 +259,7 @@ pub struct Fetch {
     /// Whether messages are acknowledged on delivery.
     pub auto_ack: bool,
     /// The time after which unsettled messages are requeued. With `None`, leases last until the connection
-    /// closes.
+    /// closes, or as long as the member's group says. `u64::MAX` sets no limit in a group either.
     pub lease_ms: Option<u64>,
     /// Whether each delivery carries a settlement token.
     pub tokens: bool,

@@ -20,7 +20,8 @@ pub(crate) fn consume(
     member: Member,
 ) -> Result<Reply, BrokerError> {
     let id = admit(shard, vhost, &request.queue, &member)?;
-    request.lease_ms = request.lease_ms.or(default_lease_ms(shard, id));
+    // A lease without an end needs no timer, which would outlive the consumer.
+    request.lease_ms = request.lease_ms.or(default_lease_ms(shard, id)).filter(|ms| *ms != u64::MAX);
     let key = (connection, request.consumer);
     let reply = consume::start(shard, connection, id, &request)?;
     join(shard, id, key, member);
