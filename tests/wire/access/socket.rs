@@ -25,8 +25,9 @@ fn name_of(row: &Row, user: &str) -> String {
 fn options(removed_user: Option<&str>, users: &[&str]) -> Options {
     let mut options = Fixture::options(removed_user);
     for (user, access) in [("sensor", "write"), ("browser", "publish")] {
-        options = options
-            .config(&format!("[[auth.users]]\nname = '{user}'\nscopes = ['{access}:topic:alice.topic']\n"));
+        options = options.config(&format!(
+            "[[auth.users]]\nname = '{user}'\npassword = 'secret'\nscopes = ['{access}:topic:alice.topic']\n"
+        ));
     }
     for row in rows() {
         let signature = if row.transport == "socket-http" { GITHUB } else { "" };

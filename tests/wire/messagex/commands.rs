@@ -479,12 +479,14 @@ fn write_permission_on_a_queue_allows_publishing_to_it_by_name() {
     let mut client = connect(&gateway);
     client.ok("AUTH", json!({"username": "ann", "password": "secret"}));
     client.declare("own-q");
-    assert_eq!(client.ok("PUBLISH", json!({"queueName": "own-q", "body": 7}))["routed"], true);
-    assert_eq!(client.get("own-q").expect("a message")["body"], 7);
+    for member in ["queueName", "routingKey"] {
+        assert_eq!(client.ok("PUBLISH", json!({member: "own-q", "body": 7}))["routed"], true);
+        assert_eq!(client.get("own-q").expect("a message")["body"], 7);
+    }
     for (member, queue, code) in [
         ("queueName", "own-missing", "QUEUE_NOT_FOUND"),
         ("queueName", "other", "FORBIDDEN"),
-        ("routingKey", "own-q", "FORBIDDEN"),
+        ("routingKey", "other", "FORBIDDEN"),
     ] {
         assert_eq!(client.fails("PUBLISH", json!({member: queue, "body": 7})), code);
     }

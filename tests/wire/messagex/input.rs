@@ -51,6 +51,7 @@ fn commands() -> Vec<(&'static str, Value)> {
         ("TOPIC_PUBLISH", json!({"topic": "t", "body": 1})),
         ("TOPIC_SUBSCRIBE", json!({"topic": "t", "subscriptionId": "s"})),
         ("TOPIC_UNSUBSCRIBE", json!({"subscriptionId": "s"})),
+        ("GROUP_CONSUME", json!({"topic": "t", "group": "g"})),
         ("EXCHANGE_UNBIND", exchange_binding),
         ("QUEUE_UNBIND", binding),
         ("EXCHANGE_DELETE", json!({"name": "x"})),

@@ -161,7 +161,7 @@ fn a_batch_is_stored_whole_and_once_or_not_at_all() {
 fn a_blocked_batch_does_not_hold_up_a_consumer() {
     let gateway = start("");
     connect(&gateway, &["PUSH q x"]);
-    let options = Options::default().config(CONFIG).config("[limits]\ndisk_free_min_bytes = '1000TB'\n");
+    let options = Options::default().config(CONFIG).config("[limits]\ndisk_free_min_bytes = '1TB'\n");
     let gateway = gateway.kill_and_restart_with(options);
     wait_until("the alarm", || problems(&gateway, "publishers_blocked").get(0).cloned());
     let mut client = connect(&gateway, &["CONSUME q"]);

@@ -124,6 +124,8 @@ fn commands_go_to_the_newest_connection_until_the_device_confirms_them() {
         assert_eq!(stale.call("PING", "60"), "OK", "{old}");
         enqueue(&server, "reboot");
         assert_eq!(stale.line(), "CMD reboot", "{old}");
+        // Over UDP, this line also lets the server send enough bytes for the notice below.
+        assert_eq!(stale.call("PING", "60"), "CMD reboot", "{old}");
 
         let mut device = Device::connect(&server, new);
         let mut lines = [device.call("POS", "1 1,52.5,13.4"), device.line()];

@@ -141,7 +141,7 @@ fn a_flood_of_new_peers_is_stored_and_takes_no_connections_from_others() {
 
 #[test]
 fn a_peer_that_overflows_its_queue_loses_only_its_own_datagrams() {
-    let gateway = start("[limits]\ndisk_free_min_bytes = '1000TB'\nunfinished_bytes_max = '8MiB'");
+    let gateway = start("[limits]\ndisk_free_min_bytes = '1TB'\nunfinished_bytes_max = '8MiB'");
     let [flooding, other] = [(); 2].map(|()| open(&gateway));
     for count in 1..=20 {
         flooding.send(&push(60_000));

@@ -29,7 +29,7 @@ fn close(gateway: &Gateway, event: &Value, last_packet: Option<&str>) {
 #[test]
 fn a_reply_is_framed_and_reaches_only_its_connection() {
     let cases: [(&str, &str, &[u8], &[u8]); 4] = [
-        ("lines", "", b"a\n", b"\xffb\n"),
+        ("text", "", b"a\n", b"\xffb\n"),
         ("delimited", "start = '<'\ndelimiter = '/>'", b"<a/>", b"<\xffb/>"),
         ("big", "length_bytes = 2", b"\0\x01a", b"\0\x02\xffb"),
         ("little", "length_bytes = 4\nlittle_endian = true", b"\x01\0\0\0a", b"\x02\0\0\0\xffb"),
