@@ -78,7 +78,7 @@ export type Connection = {
   protocol: string | null;
   /** The listener that accepted the client. */
   listener: string | null;
-  /** `tcp`, `websocket`, `sse` or `long-poll`. */
+  /** `tcp`, `udp`, `websocket`, `sse` or `long-poll`. */
   transport: string | null;
   /** The client's address. */
   peer: string | null;
@@ -529,6 +529,8 @@ export type Listener = {
   name: string;
   /** The bound address. */
   addr: string;
+  /** Whether the address is a UDP port. It is omitted for TCP. */
+  udp?: boolean;
   /** When the certificate of a TLS listener expires, in Unix milliseconds. */
   certificate_expiry_ms?: number;
 };
