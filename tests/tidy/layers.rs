@@ -256,7 +256,7 @@ fn general_handlers_reach_jobs_groups_and_sessions_only_through_the_life_cycle()
 #[test]
 fn plugin_api_modules_import_only_lower_layers() {
     // `register_protocol!` expands in other crates, so it can name only public paths.
-    assert_layered("adaptors/api/src", PLUGIN_API, &[("simple", "internal")]);
+    assert_layered("adaptors/api/src", PLUGIN_API, &[("simple::register", "internal")]);
 }
 
 #[test]

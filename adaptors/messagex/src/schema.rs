@@ -39,7 +39,7 @@ pub(crate) enum Key {
     Global,
     Group,
     Headers,
-    IdempotencyKey,
+    Idempotency,
     IfEmpty,
     IfUnused,
     Internal,

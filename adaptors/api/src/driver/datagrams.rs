@@ -44,7 +44,7 @@ pub async fn drive_datagrams<S: AsyncRead + AsyncWrite + Unpin + Send>(
     };
     let metrics = Arc::clone(&deps.metrics);
     let count_dropped = |count| {
-        metrics.datagram_drops.record(endpoint.listener, Some(endpoint.peer), DropReason::Closed, count)
+        metrics.datagram_drops.record(endpoint.listener, Some(endpoint.peer), DropReason::Closed, count);
     };
     while !stream.is_broken {
         let first = tokio::select! {

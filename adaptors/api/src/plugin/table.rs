@@ -118,7 +118,6 @@ pub fn outside_protocols() -> impl Iterator<Item = &'static Protocol> {
 }
 
 /// Returns each bundled protocol that is replaced, with the name of the plugin that replaces it.
-#[must_use]
 pub fn replaced_protocols() -> &'static [(&'static Protocol, &'static str)] {
     &TABLE.replaced
 }

@@ -92,7 +92,8 @@ impl HttpContext {
     #[must_use]
     pub fn refuse(&self, topic: &str, status: StatusCode, reason: &'static str) -> HttpError {
         let error = BrokerError::Invalid { what: "request", value: String::new(), reason };
-        let (exchange, topic) = (Name::from_static(AMQ_TOPIC), Name::new(topic).unwrap_or_default());
+        let exchange = Name::from_static(AMQ_TOPIC);
+        let topic = Name::new(topic).unwrap_or_default();
         // The client has not logged in, so this only supplies the names.
         let user = Principal::new(self.listener.user.clone(), Vec::new(), Vec::new())
             .with_protocol(self.listener.protocol);
@@ -106,7 +107,8 @@ impl HttpContext {
             Some(registered) => &**registered,
             None => &plain,
         };
-        let (actions, pushed) = (&mut VecDeque::new(), &mut Pushed::default());
+        let actions = &mut VecDeque::new();
+        let pushed = &mut Pushed::default();
         let action = Packet { adaptor, reply_address: None, actions, pushed }.check(command)?;
         match action {
             Action::Publish(message) if !message.lacks_reply_address => Ok(message),

@@ -141,7 +141,7 @@ pub(super) fn complete(
         JobReply::Limits(limits) => limits::reply_limits(req_id, &limits, out),
         JobReply::Priorities(counts) => query::reply_priorities(req_id, pending, &counts, out),
         JobReply::DeduplicationKeyOwner(id) => {
-            put_data(req_id, out, |map| map.text_or_nil("jobId", id.as_deref()))
+            put_data(req_id, out, |map| map.text_or_nil("jobId", id.as_deref()));
         }
         JobReply::Counts(counts) => query::reply_counts(req_id, pending, &counts, out),
         JobReply::Count(count) if pending.op == Op::CronDelete => {

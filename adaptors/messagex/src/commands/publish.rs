@@ -144,7 +144,7 @@ impl Handler {
             ..inbound.into_publish(exchange, key)
         };
         let mut message_id = context.message_id.take();
-        if let Some(key) = payload.text(Key::IdempotencyKey) {
+        if let Some(key) = payload.text(Key::Idempotency) {
             self.store_once(&mut publish, key)?;
             // An id that derives from the key lets the response to a retry name the stored message.
             if let Some(dedup) = publish.dedup.filter(|_| context.is_id_generated.get()) {

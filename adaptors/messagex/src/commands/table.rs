@@ -72,7 +72,7 @@ pub(super) const PASSIVE: Field = field(Key::Passive, "passive", Kind::Flag, DEF
     Key::Type,
 ]);
 
-pub(super) const IDEMPOTENCY_KEY: Field = field(Key::IdempotencyKey, "idempotencyKey", Kind::Name, OPTIONAL);
+pub(super) const IDEMPOTENCY_KEY: Field = field(Key::Idempotency, "idempotencyKey", Kind::Name, OPTIONAL);
 
 const DELIVERY_TAG: Field =
     field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL).excluding(&[Key::DeliveryTags]);
@@ -135,7 +135,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Headers, "headers", Kind::Object, OPTIONAL),
             field(Key::Persistent, "persistent", Kind::Flag, DEFAULT_TRUE),
             field(Key::Ephemeral, "ephemeral", Kind::Flag, OPTIONAL)
-                .excluding(&[Key::Persistent, Key::IdempotencyKey]),
+                .excluding(&[Key::Persistent, Key::Idempotency]),
             IDEMPOTENCY_KEY,
         ],
     ),

@@ -121,7 +121,7 @@ impl FlowControl {
         if active {
             Metrics::add(&metrics.holds, 1);
             let (value, limit) = reading.map(|reading| (reading.value, reading.limit)).unzip();
-            tracing::warn!(value, limit, "{}; {}", BrokerError::Blocked { reason: reason }, reason.remedy());
+            tracing::warn!(value, limit, "{}; {}", BrokerError::Blocked { reason }, reason.remedy());
         } else {
             tracing::info!(%reason, publishers_blocked = blocked, "resource alarm cleared");
         }

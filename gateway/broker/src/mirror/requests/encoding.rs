@@ -218,7 +218,7 @@ impl Field for ConnectionCommand {
             Self::Report(ConnectionEvent::ChannelOpened(channel)) => (0_u8, channel).write(out),
             Self::Report(ConnectionEvent::ChannelClosed(channel)) => (1_u8, channel).write(out),
             Self::Report(ConnectionEvent::ChannelFlow { channel, active }) => {
-                (2_u8, (channel, active)).write(out)
+                (2_u8, (channel, active)).write(out);
             }
             Self::Report(ConnectionEvent::Failed(error)) => (3_u8, error).write(out),
             Self::Report(ConnectionEvent::Closing(reason)) => (4_u8, reason).write(out),

@@ -88,7 +88,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::Browsed { to, messages, more, jobs } => browse::on_read(shard, to, messages, more, jobs),
         Command::History { to, history } => reply::gated(shard, to, Ok(Reply::History(history))),
         Command::BodiesHashed { removal, is_interrupted } => {
-            history::on_hashed(shard, removal, is_interrupted)
+            history::on_hashed(shard, removal, is_interrupted);
         }
         Command::ChangeVhost { vhost, change, reply } => vhost::handle(shard, &vhost, change, reply),
         Command::Monitor(request) => statistics::handle(shard, request),

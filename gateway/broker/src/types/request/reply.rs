@@ -252,7 +252,6 @@ pub struct Stats {
 
 /// An output of the broker. A connection receives its effects in the order the shard produced them.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "deliveries are the common case and are not boxed one by one")]
 pub enum Effect {
     /// The reply to a request.
     Reply(RequestId, Result<Reply, BrokerError>),
