@@ -24,6 +24,7 @@ const QUEUES: &Columns<Queue> = &[
     ("consumers", |queue| json!(queue.consumers), Right),
     ("bytes", |queue| json!(queue.bytes), Right),
     ("parked", |queue| json!(queue.parked), Right),
+    ("delayed", |queue| json!(queue.delayed.saturating_sub(queue.parked)), Right),
 ];
 const TOPICS: &Columns<Topic> = &[
     ("name", |topic| json!(topic.name), Left),
