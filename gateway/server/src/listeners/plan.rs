@@ -379,7 +379,7 @@ fn check_names(
         }
         if !is_built_in && name != HEALTH {
             let value = section.addr.as_deref().unwrap_or("{}");
-            let detail = format!("unknown listener; expected one of {}", listeners.join(", "));
+            let detail = format!("unknown listener; expected one of {}, or a `kind`", listeners.join(", "));
             let key = match section.addr {
                 Some(_) => format!("listeners.{name}.addr"),
                 None => format!("listeners.{name}"),
@@ -502,7 +502,7 @@ mod tests {
         assert_eq!(
             planned(&[("tyo", "off")]).err().expect("refused"),
             "flag --listen: listeners.tyo.addr = \"off\": unknown listener; expected one of http, toy, toy-http, \
-             toy-secure, toy-web"
+             toy-secure, toy-web, or a `kind`"
         );
     }
 
