@@ -58,7 +58,7 @@ fn a_routes_refusals_have_a_fitting_status_and_are_listed() {
     for (listener, bytes, status, expected) in [
         ("stranger", 1, 403, ["write_forbidden", "others", "logs"]),
         ("syslog-http", 0, 400, ["invalid", "devices", "logs"]),
-        ("syslog-http", 65_537, 413, ["too_large", "devices", ""]),
+        ("syslog-http", 65_537, 413, ["too_large", "devices", "syslog-http"]),
     ] {
         assert_eq!(client(listener).send_bytes("POST /messages", &vec![b'x'; bytes]).status, status);
         let list = gateway.admin().token(TOKEN).get("/problems");

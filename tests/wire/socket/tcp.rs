@@ -35,7 +35,10 @@ fn each_listener_splits_its_input_by_its_own_framing() {
         assert_eq!(send(&gateway, name, input), b"", "{name}");
         assert_eq!(bodies(&events(&gateway, name, expected.len())), expected, "{name}");
     }
-    wait_for_problem(&gateway.admin(), &json!({"reason": "invalid"}));
+    for name in ["text", "strict", "mllp", "byte", "big"] {
+        let problem = json!({"reason": "invalid", "kind": "listener", "destination": name});
+        wait_for_problem(&gateway.admin(), &problem);
+    }
 }
 
 #[test]
@@ -136,4 +139,20 @@ fn a_device_logs_in_with_its_certificate() {
     device.read_exact(&mut answer).unwrap();
     assert_eq!(&answer, b"OK\n");
     assert_eq!(bodies(&history(&gateway.http().token("root"), "secure")), ["hello"]);
+}
+
+#[test]
+fn a_listener_without_a_user_is_a_problem_on_a_secured_server() {
+    let root =
+        "[[auth.tokens]]\nname = 'root'\ntoken = 'root'\nscopes = ['tag:administrator', 'read:vhost:/']\n";
+    let listeners = [("unset", ""), ("misspelt", "anonymous_user = 'devcies'")];
+    let options = listeners.iter().fold(Options::default().config(root), |options, (name, keys)| {
+        options.config(&listener(name, "socket", keys, "topic = 't'"))
+    });
+    let gateway = Gateway::start_with(options);
+    for (name, _) in listeners {
+        assert_eq!(rest(connect(&gateway, name)), b"", "{name}");
+        let problem = json!({"reason": "write_forbidden", "kind": "listener", "destination": name});
+        wait_for_problem(&gateway.admin().token("root"), &problem);
+    }
 }

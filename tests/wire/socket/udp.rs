@@ -22,7 +22,7 @@ fn a_datagram_is_one_event_or_one_for_each_line() {
 #[test]
 fn a_datagram_is_answered_once_and_only_if_all_its_lines_are_stored() {
     let gateway = start("socket-udp", &[("split", "framing = 'lines'\nanswer = 'OK'\nreplies = true")]);
-    gateway.admin().put("/schemas/lists", json!({"pattern": "#", "schema": {"type": "array"}}));
+    gateway.admin().put("/schemas/lists", json!({"pattern": "split", "schema": {"type": "array"}}));
     let device = udp_peer(&gateway, "split");
     device.send(b"bad\n[0]\n").unwrap();
     // More lines than a connection may have unanswered.

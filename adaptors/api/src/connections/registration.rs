@@ -59,6 +59,10 @@ impl Registration {
         self.entry.endpoint.protocol
     }
 
+    pub(crate) fn listener(&self) -> &'static str {
+        self.entry.endpoint.listener
+    }
+
     pub(crate) fn handle(&self) -> ConnectionHandle {
         ConnectionHandle(Arc::clone(&self.entry))
     }

@@ -55,7 +55,8 @@ pub(super) trait Port: Send {
 
     fn report_failed_login(&self, _vhost: &Name, _label: &str, _user: &str, _error: &LoginError) {}
 
-    fn report_bad_input(&self, _vhost: &Name, _label: &str, _user: &str, _input: &BadInput) {}
+    fn report_bad_input(&self, _vhost: &Name, _listener: &str, _label: &str, _user: &str, _input: &BadInput) {
+    }
 
     fn storage_failure(&self) -> Option<CloseNotice> {
         None
@@ -213,8 +214,8 @@ impl Port for BrokerPort {
         self.broker.report_failed_login(vhost, label, user, &error.to_string());
     }
 
-    fn report_bad_input(&self, vhost: &Name, label: &str, user: &str, input: &BadInput) {
-        self.broker.report_bad_input(vhost, label, user, input);
+    fn report_bad_input(&self, vhost: &Name, listener: &str, label: &str, user: &str, input: &BadInput) {
+        self.broker.report_bad_input(vhost, Some(listener), label, user, input);
     }
 
     fn storage_failure(&self) -> Option<CloseNotice> {

@@ -375,7 +375,7 @@ impl<P: Port> Uplink<P> {
         for input in out.take_bad_inputs() {
             let (user, vhost) =
                 self.principal().map_or(("", &self.vhost), |(user, vhost)| (user.name().as_str(), vhost));
-            self.port.report_bad_input(vhost, &self.label, user, &input);
+            self.port.report_bad_input(vhost, self.registration.listener(), &self.label, user, &input);
         }
     }
 

@@ -121,6 +121,7 @@ impl HttpContext {
     fn report(&self, vhost: &Name, user: &str, reason: Reason, detail: String) {
         self.broker.report_bad_input(
             vhost,
+            Some(self.listener.name),
             self.listener.protocol,
             user,
             &BadInput { reason, detail, count: 1 },

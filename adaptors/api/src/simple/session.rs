@@ -53,6 +53,7 @@ enum Step {
     /// `is_command` is false if the client did not ask for the login.
     Login {
         is_command: bool,
+        is_anonymous: bool,
     },
     Subscribe(ConsumerId),
     Consume(ConsumerId),

@@ -15,9 +15,17 @@ impl Broker {
     }
 
     /// Records packets that a protocol has refused. `user` is empty before a login. Never blocks.
-    pub fn report_bad_input(&self, vhost: &Name, label: &str, user: &str, input: &BadInput) {
+    pub fn report_bad_input(
+        &self,
+        vhost: &Name,
+        listener: Option<&str>,
+        label: &str,
+        user: &str,
+        input: &BadInput,
+    ) {
         let client = Culprit { user, label, client_id: "" };
-        let incident = Incident::new(vhost, input.reason, Place::Vhost, "");
+        let place = if listener.is_some() { Place::Listener } else { Place::Vhost };
+        let incident = Incident::new(vhost, input.reason, place, listener.unwrap_or_default());
         self.shared().report(&Incident { client, detail: &input.detail, count: input.count, ..incident });
     }
 

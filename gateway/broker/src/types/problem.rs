@@ -171,6 +171,7 @@ pub enum Place {
     Route,
     Webhook,
     Node,
+    Listener,
 }
 
 impl Place {
@@ -187,6 +188,7 @@ impl Place {
             Self::Route => "route",
             Self::Webhook => "webhook",
             Self::Node => "node",
+            Self::Listener => "listener",
         }
     }
 }

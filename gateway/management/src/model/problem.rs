@@ -12,7 +12,7 @@ pub struct RecentProblem {
     pub vhost: String,
     /// The reason, such as `unroutable`, `expired` or `write_forbidden`. Later versions may add more.
     pub reason: String,
-    /// The kind of destination: `exchange`, `queue`, `topic`, `group`, `session`, `route`, `webhook`, `vhost` or `node`.
+    /// The kind of destination: `exchange`, `queue`, `topic`, `group`, `session`, `route`, `webhook`, `listener`, `vhost` or `node`.
     pub kind: String,
     /// The name of the destination, which is empty for the default exchange.
     pub destination: String,

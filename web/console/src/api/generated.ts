@@ -822,7 +822,7 @@ export type RecentProblem = {
   vhost: string;
   /** The reason, such as `unroutable`, `expired` or `write_forbidden`. Later versions may add more. */
   reason: string;
-  /** The kind of destination: `exchange`, `queue`, `topic`, `group`, `session`, `route`, `webhook`, `vhost` or `node`. */
+  /** The kind of destination: `exchange`, `queue`, `topic`, `group`, `session`, `route`, `webhook`, `listener`, `vhost` or `node`. */
   kind: string;
   /** The name of the destination, which is empty for the default exchange. */
   destination: string;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use framegate_broker::internal::Reason;
 use framegate_broker::{BrokerError, Kind, RequestId};
 
 use super::{Answer, SimpleSession, Step};
@@ -39,8 +40,9 @@ impl SimpleSession {
     /// Returns whether a login has started.
     pub(super) fn log_in_implicitly(&mut self, out: &mut Outbound) -> bool {
         let Some(credentials) = self.implicit.take() else { return false };
+        let is_anonymous = matches!(credentials, Credentials::Anonymous);
         out.login = Some(Login::new(credentials));
-        self.step = Some(Step::Login { is_command: false });
+        self.step = Some(Step::Login { is_command: false, is_anonymous });
         true
     }
 
@@ -48,6 +50,7 @@ impl SimpleSession {
         if let (Credentials::Anonymous, Some(implicit)) = (&login.credentials, &self.implicit) {
             login.credentials = implicit.clone();
         }
+        let is_anonymous = matches!(login.credentials, Credentials::Anonymous);
         // A new login would silently end what the connection is receiving, and its claim on the device's id.
         let is_addressed = self.device.is_some() || self.reply_consumer.is_some();
         if self.topics.is_empty() && self.queues.is_empty() && self.unacked.is_empty() && !is_addressed {
@@ -63,7 +66,7 @@ impl SimpleSession {
             out.renew_login(login.credentials);
         }
         self.implicit = None;
-        self.step = Some(Step::Login { is_command: true });
+        self.step = Some(Step::Login { is_command: true, is_anonymous });
         Ok(())
     }
 
@@ -72,7 +75,16 @@ impl SimpleSession {
         result: Result<(), LoginError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        let is_command = matches!(self.step.take(), Some(Step::Login { is_command: true }));
+        let step = self.step.take();
+        let is_command = matches!(step, Some(Step::Login { is_command: true, .. }));
+        // A device cannot report that it is turned away. All such refusals of a listener are one problem.
+        if matches!(step, Some(Step::Login { is_anonymous: true, .. }))
+            && matches!(result, Err(LoginError::Required | LoginError::Refused))
+        {
+            let detail =
+                "a client has no login; set the listener's anonymous_user to the name of an existing user";
+            out.report_bad_input(Reason::WriteForbidden, detail);
+        }
         let explain = |error| match error {
             // The first login has tied the connection to a shard.
             LoginError::Broker(error @ BrokerError::NotFound { kind: Kind::Vhost, .. })

@@ -100,7 +100,7 @@ pub(super) fn report_too_large(client: &Client, target: Option<&Target>, problem
         None => problem.detail.clone(),
     };
     let input = BadInput { reason: Reason::TooLarge, detail, count: 1 };
-    broker.report_bad_input(vhost, "http", principal.name(), &input);
+    broker.report_bad_input(vhost, None, "http", principal.name(), &input);
 }
 
 /// A mirror forwards a publish that it would refuse, and the owner then reports it.
