@@ -18,9 +18,9 @@ def call(path: str, body: str | None = None, headers: dict[str, str] | None = No
     try:
         return json.load(urlopen(request, timeout=60))
     except HTTPError as error:
+        print(f"{path}: {error.read().decode()}", flush=True)
         if not body or error.code not in (400, 404, 413):
             raise
-        print(f"{path}: {error.read().decode()}", flush=True)
         return None
 
 
