@@ -57,12 +57,14 @@ impl SimpleProtocol for Tracker {
         match verb {
             "POS" => {
                 let (batch, records) = rest.split_once(' ').ok_or("expected a position")?;
+                let batch: u32 = batch.parse()?;
+                let id = batch.to_be_bytes();
                 let positions = records.split(' ').map(|record| position(device, record));
                 let positions = positions.collect::<Result<Vec<_>, _>>()?;
                 let publishes = positions
                     .iter()
-                    .map(|json| Command::publish("positions", json.as_bytes()).attributes(JSON).once(batch));
-                commands.atomic(publishes, Answer::Stored(batch.parse()?));
+                    .map(|json| Command::publish("positions", json.as_bytes()).attributes(JSON).once(&id));
+                commands.atomic(publishes, Answer::Stored(batch));
             }
             "PING" => {
                 let seconds: u16 = rest.parse()?;
@@ -93,6 +95,7 @@ impl SimpleProtocol for Tracker {
                 writeln!(out, "ERR {code}");
                 // The connection would otherwise stay open without receiving commands.
                 if matches!(context, Answer::Nothing) {
+                    self.device = None;
                     out.close();
                 }
             }

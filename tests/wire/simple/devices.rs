@@ -176,7 +176,7 @@ fn delays_and_priorities_order_a_queue_and_fail_where_they_cannot() {
     let gateway = start("");
     gateway.admin().post("/queues", json!({"name": "q", "max_priority": 5}));
     gateway.admin().post("/topics", json!({"name": "declared"}));
-    let mut client = connect(&gateway, &["PUSH plain x"]);
+    let mut client = connect(&gateway, &["PUSH plain x priority=0"]);
     for (command, reason) in [
         ("PUB t x delay=1", "the option delay does not apply to a topic"),
         ("PUB t x priority=1", "the option priority does not apply to a topic"),
@@ -280,7 +280,7 @@ fn a_closed_connection_publishes_within_limits_however_it_ends() {
         gateway.admin().wait_for_ready(queue, stored);
     }
     wait_until("both warnings", || {
-        (gateway.log().matches("dropped a command of on_close").count() == 2).then_some(())
+        (gateway.log().matches("dropped a command of a closed connection").count() == 2).then_some(())
     });
 
     let _open = connect(&gateway, &["PUB t x", "WILL stopped 1 1"]);

@@ -5,11 +5,12 @@ use std::time::Duration;
 use framegate_adaptor_api::internal::open_simple;
 use framegate_adaptor_api::prelude::*;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
+use framegate_broker::Request;
 use serde_json::Value;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Each packet is a letter and a number of seconds. The timer `beat` publishes and repeats.
+/// Each packet is a letter and a number of seconds. The timer `beat` publishes and repeats, and `last` closes and publishes.
 #[derive(Default)]
 struct Clock;
 
@@ -29,6 +30,7 @@ impl SimpleProtocol for Clock {
             b'b' => commands.timer(after, "beat"),
             b'c' => commands.cancel_timer("a"),
             b'i' => commands.idle_timer(after, "idle"),
+            b'l' => commands.timer(after, "last"),
             b'u' => {
                 commands.timer(after, "unfinished");
                 input.take(1)?;
@@ -41,6 +43,9 @@ impl SimpleProtocol for Clock {
     fn write(&mut self, event: Event<'_, ()>, out: &mut Output<'_>) {
         if let Event::Timer { name, .. } = event {
             write!(out, "{name} ");
+            if name == "last" {
+                out.close();
+            }
         }
     }
 
@@ -48,6 +53,8 @@ impl SimpleProtocol for Clock {
         if name == "beat" {
             commands.push(Command::publish("t", b""), ());
             commands.timer(SECOND, name);
+        } else if name == "last" {
+            commands.push(Command::publish("t", b"timed out"), ());
         }
     }
 }
@@ -112,4 +119,16 @@ fn a_repeating_timer_pauses_while_the_broker_answers_nothing() {
     script.effect(Effect::Reply(requests[0].0, Ok(Reply::Done)));
     script.tick(SECOND * 10_000);
     assert_eq!(script.take_requests().len(), 1);
+}
+
+#[test]
+fn a_timer_that_closes_the_connection_still_publishes() {
+    let mut script = open();
+    script.feed(b"l0");
+    script.tick(Duration::ZERO);
+    assert!(script.has_ended());
+    let requests = script.take_requests();
+    assert!(
+        matches!(&requests[..], [(_, Request::Publish(publish))] if publish.frame.data() == b"timed out")
+    );
 }

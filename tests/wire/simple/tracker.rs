@@ -107,7 +107,7 @@ fn a_resent_batch_is_stored_once_and_whole() {
 
         admin(&server).delete("/schemas/north");
         assert_eq!(device.call("POS", batch), "OK 7", "{listener}");
-        assert_eq!(device.call("POS", batch), "OK 7", "{listener}");
+        assert_eq!(device.call("POS", &format!("0{batch}")), "OK 7", "{listener}");
         for other in LISTENERS {
             assert_eq!(Device::connect(&server, other).call("POS", batch), "OK 7", "{listener}, {other}");
         }
@@ -157,4 +157,8 @@ fn a_device_without_a_queue_is_refused() {
     for listener in LISTENERS {
         assert_eq!(Device::connect(&server, listener).call("PING", "60"), "ERR forbidden", "{listener}");
     }
+    admin(&server).post("/queues", json!({"name": format!("commands.{ID}")}));
+    let mut device = Device::connect(&server, "tracker");
+    assert_eq!(device.call("PING", "60"), "OK");
+    assert_eq!(stored(&server, "trackers", 1, "status"), json!(["online"]));
 }

@@ -126,7 +126,7 @@ pub trait SimpleProtocol: Default + Send + 'static {
     fn write(&mut self, event: Event<'_, Self::Context>, out: &mut Output<'_>);
 
     /// Pushes the commands of a [timer](Commands::timer) that has fired, after [`Event::Timer`]. To repeat the
-    /// timer, set it again.
+    /// timer, set it again. If `write` has closed the connection, the rules of [`on_close`](Self::on_close) apply.
     fn on_timer(&mut self, name: &'static str, commands: &mut Commands<'_, Self::Context>) {
         let _ = (name, commands);
     }
@@ -135,7 +135,7 @@ pub trait SimpleProtocol: Default + Send + 'static {
     ///
     /// Only messages and [batches](Commands::atomic) take effect here: at most 16 messages, with 64 KiB in all.
     /// Anything else is dropped with a warning. They follow the connection's earlier messages, and get no reply.
-    /// They are dropped if the client never logged in or has lost access, and if the server crashes.
+    /// They are dropped if the client never logged in or has lost access, after a panic, and if the server crashes.
     fn on_close(&mut self, reason: &str, commands: &mut Commands<'_, Self::Context>) {
         let _ = (reason, commands);
     }

@@ -166,6 +166,10 @@ impl SimpleSession {
         while self.actions.len() < COMMANDS_MAX && self.replies.len() < UNANSWERED_MAX + COMMANDS_MAX {
             let Some(name) = self.codec.timers.take_due(now) else { return Ok(self.codec.timers.start(now)) };
             self.codec.write(Event::Timer { name }, out);
+            if self.codec.is_closed {
+                self.publish_last(Callback::Timer(name), out);
+                return Ok(Duration::MAX);
+            }
             if let Err(failure) = self.codec.call(Callback::Timer(name), &mut self.actions) {
                 self.actions.push_back(Action::Abort(failure));
             }
@@ -350,7 +354,7 @@ impl Session for SimpleSession {
     fn closed(&mut self, end: &ConnectionEnd, out: &mut Outbound) {
         self.codec.is_closed = true;
         if std::mem::take(&mut self.has_opened) {
-            self.publish_last(&end.reason, out);
+            self.publish_last(Callback::Close(&end.reason), out);
         }
     }
 

@@ -50,10 +50,10 @@ impl SimpleSession {
         Ok(message.into_publish(welcome.into(), self.codec.name(), device)?)
     }
 
-    /// Runs `on_close`, and publishes its messages.
-    pub(super) fn publish_last(&mut self, reason: &str, out: &mut Outbound) {
+    /// Runs a callback of a closed connection, and publishes its messages.
+    pub(super) fn publish_last(&mut self, callback: Callback<'_>, out: &mut Outbound) {
         let mut actions = VecDeque::new();
-        let mut failure = self.codec.call(Callback::Close(reason), &mut actions).err();
+        let mut failure = self.codec.call(callback, &mut actions).err();
         if self.welcome.is_none() {
             return;
         }
@@ -76,7 +76,7 @@ impl SimpleSession {
             failure = failure.or(result.err());
         }
         if let Some(Failure { reason, .. }) = failure {
-            tracing::warn!(protocol = self.codec.name(), ?reason, "dropped a command of on_close");
+            tracing::warn!(protocol = self.codec.name(), ?reason, "dropped a command of a closed connection");
         }
     }
 }

@@ -145,7 +145,7 @@ pub(super) fn check_options(shard: &Shard, publish: &Publish, targets: &Targets)
     }
     let mut queues = targets.queues.iter().filter_map(|queue| shard.log.properties(*queue));
     match publish.priority {
-        Some(priority) if !queues.any(|queue| queue.has_priorities() || queue.is_quorum()) => {
+        Some(priority @ 1..) if !queues.any(|queue| queue.has_priorities() || queue.is_quorum()) => {
             let reason = "needs a queue that was declared with a maximum priority";
             Err(BrokerError::Invalid { what: "priority", value: priority.to_string(), reason })
         }
