@@ -17,7 +17,7 @@ const LEASE_MS: u64 = 30_000;
 /// The group that a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedGroup {
-    /// The topic.
+    /// The topic or pattern.
     pub topic: Name,
     /// The group's name.
     pub name: Name,
@@ -45,6 +45,7 @@ impl WantedGroup {
         &self,
         result: Result<Reply, BrokerError>,
     ) -> Result<Option<Request>, BrokerError> {
+        self.start.check_for(&self.topic)?;
         let info = match result {
             Ok(Reply::Group(info)) => info,
             Ok(_) => return Ok(None),

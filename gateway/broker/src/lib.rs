@@ -36,6 +36,7 @@ mod inspect;
 pub mod internal {
     pub use crate::access::{Action, Trust};
     pub use crate::runtime::time_slice::{TIME_SLICE, share_core};
+    pub use crate::types::backlog::is_pattern;
     pub use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};
     pub use crate::types::explanation::{Explanation, Step, StepKind, StepOutcome, Verdict};
     pub use crate::types::group::DeliveryOrder;

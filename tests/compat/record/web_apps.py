@@ -83,8 +83,8 @@ class WebAppWriter(SessionWriter):
             assert response.status == 201, response.read()
             webhook = json.load(response)["id"]
         self.call("http", f"POST /v1/subscriptions/{webhook}/pause")
-        backlog = f"topics/framegate.topic-backlog.{webhook}"
-        wait_until("the pause", lambda: not any(group["members"] for group in self.admin("GET", backlog)["groups"]))
+        groups = f"groups?search=webhook-{webhook}"
+        wait_until("the pause", lambda: not any(group["members"] for group in self.admin("GET", groups)["groups"]))
         self.call("http", f"POST /v1/topics/{topic}/events", event(1))
         self.check("http", f"GET /v1/subscriptions/{webhook}")
 

@@ -185,7 +185,7 @@ fn head_request_has_no_side_effects() {
     assert_eq!(response.header("cache-control"), Some("no-store, no-transform"));
     let topics = gateway.admin().fetch("/topics");
     assert_eq!((topics.status, topics.text().contains("\"t\"")), (200, false), "{}", topics.text());
-    assert_eq!((head("").status, head("topic=t.*&group=g&ack=auto").status), (400, 400));
+    assert_eq!((head("").status, head("topic=t*&group=g&ack=auto").status), (400, 400));
     let other = gateway.http().send_bytes("PUT /v1/sse?topic=t", b"");
     assert_eq!((other.status, other.header("allow")), (405, Some("GET, HEAD, OPTIONS")));
 }

@@ -8,7 +8,6 @@ use axum::Router;
 use axum::routing::get;
 use framegate_adaptor_api::state::StatusLists;
 use framegate_adaptor_api::webhook::WebhookStatus;
-use framegate_broker::BACKLOG_TOPIC_PREFIX;
 use framegate_management::Error;
 use serde_json::Value;
 
@@ -38,10 +37,8 @@ async fn webhooks(admin: Admin) -> ApiResult {
     let groups = admin.vhost()?.groups(None).await?;
     let groups: HashMap<_, _> = groups.iter().map(|group| ((&*group.topic, &*group.name), group)).collect();
     for webhook in &mut webhooks {
-        // A webhook for a pattern has its group on a backlog.
-        let backlog = format!("{BACKLOG_TOPIC_PREFIX}{}", webhook.id);
         let find = |topic: &str| groups.get(&(topic, webhook.group.as_deref()?)).copied();
-        if let Some(group) = webhook.source.as_deref().and_then(find).or_else(|| find(&backlog)) {
+        if let Some(group) = webhook.source.as_deref().and_then(find) {
             webhook.pending = Some(group.lag + webhook.pending.unwrap_or(0));
             webhook.failed = Some(group.failed);
             webhook.delivered.get_or_insert(group.counts.acked);

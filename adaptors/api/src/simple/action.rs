@@ -22,7 +22,7 @@ impl Source {
     }
 
     pub(super) fn group(topic: &str, group: &str) -> Result<Self, Failure> {
-        Ok(Self { name: Name::topic(topic)?, group: Some(Name::declared(group)?) })
+        Ok(Self { name: Name::topic_or_pattern(topic)?, group: Some(Name::declared(group)?) })
     }
 }
 

@@ -105,7 +105,7 @@ pub enum Command<'a> {
     /// Like `Consume`, for a consumer group, whose members share a topic's messages. A missing group is created,
     /// and starts with the next message.
     ConsumeGroup {
-        /// As for `Publish`.
+        /// A topic, or a pattern such as `tenants.*.orders`.
         topic: &'a str,
         /// The group's name.
         group: &'a str,

@@ -200,10 +200,15 @@ fn request(operation: Operation) -> Operation {
 }
 
 fn poll_group() -> Operation {
-    poll(topic_operation("poll", "Waits for events as a member of a consumer group"))
+    poll(Operation::new("poll", "Waits for events as a member of a consumer group"))
+        .path("topic", "The topic or pattern; escaping slashes is optional", schemas::pattern())
         .required_query("group", "The consumer group, created if it does not exist", schemas::name())
         .query("member", "Member name; a sticky group assigns keys by this name", schemas::name())
-        .query("from", "Start position of a new group", schemas::start_position())
+        .query(
+            "from",
+            "Start position of a new group; only `latest` for a pattern",
+            schemas::start_position(),
+        )
         .query(
             "distribution",
             "How events are assigned to members",
@@ -284,7 +289,7 @@ fn source(operation: Operation) -> Operation {
     operation
         .query("topic", "Names or patterns, at most 100", json!({"type": "array", "items": schemas::name()}))
         .query("queue", "A queue to consume instead of topics", schemas::name())
-        .query("group", "A consumer group to join; requires exactly one topic", schemas::name())
+        .query("group", "A consumer group to join; requires exactly one topic or pattern", schemas::name())
         .query("member", "Name of the member", schemas::name())
         .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "filtered"]))
         .query("from", "Start position of a subscription or a new group; a group takes neither a cursor nor `last_per_topic`", from)

@@ -46,7 +46,7 @@ impl Membership {
             return invalid("filter", NO_SQL);
         }
         let member = query.get("member").map(Name::declared).transpose()?;
-        let topic = Name::topic(topic)?;
+        let topic = Name::topic_or_pattern(topic)?;
         let name = Name::declared(group)?;
         let group = WantedGroup { topic, name, start, distribution, filter: filters.describe() };
         Ok(Self { group, member, filters })
@@ -107,7 +107,7 @@ pub(crate) fn restore_filter(text: &str, context: &HttpContext) -> Option<Arc<dy
     let (topic, accept, filters): (String, Option<String>, Filters) = serde_json::from_str(text).ok()?;
     let accept = accept.map_or(Ok(Accept::Default), |accept| accept.parse()).ok()?;
     let codec = Codec::new(&context.adaptors, &context.state).with_accept(accept);
-    Some(member_filter(Name::default(), Name::topic(&topic).ok()?, filters, codec))
+    Some(member_filter(Name::default(), Name::declared(&topic).ok()?, filters, codec))
 }
 
 /// Parses `latest`, `earliest`, `offset:N` or an RFC 3339 time.

@@ -109,7 +109,7 @@ fn parse_source(headers: Option<&HeaderMap>, query: &Query) -> Result<Source, Pr
                 let membership = Membership::read(topic, query, filters(query)?)?;
                 Ok(Source::Leased(Leased::Group(Box::new(membership))))
             }
-            _ => Err(Problem::at(Location::Query("group"), "requires exactly one topic")),
+            _ => Err(Problem::at(Location::Query("group"), "requires exactly one topic or pattern")),
         },
         (None, false) => {
             let patterns = topics.into_iter().map(Name::declared).collect::<Result<Vec<_>, _>>()?;

@@ -268,7 +268,7 @@ mod tests {
         }
         for query in [
             "topic=t&topic=u&group=g&ack=auto",
-            "topic=t.*&group=g&ack=auto",
+            "topic=t*&group=g&ack=auto",
             "topic=t&ack=explicit",
             "topic=t&group=g&ack=maybe",
             "topic=t&group=g&credit=5&ack=auto",

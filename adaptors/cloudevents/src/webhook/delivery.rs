@@ -161,6 +161,7 @@ impl Dispatcher {
             owned.spec.check_permissions(login, &vhost).is_ok()
         });
         let mut worker = Worker::new(
+            // No group on a pattern can start there, so a worker that is still stopping cannot create its backlog again.
             record.group(GroupStart::Earliest)?,
             self.endpoint(spec)?,
             retry_policy(&spec.retry),
@@ -181,9 +182,8 @@ impl Dispatcher {
             worker = worker.disabled();
         }
         let name = Name::new(record.owner.name())?;
-        let reads_private_topic = spec.config.is_pattern() || has_resent;
-        let principal =
-            if reads_private_topic { Principal::internal(name) } else { Principal::unrestricted(name) };
+        // Resent dead letters are in a private topic.
+        let principal = if has_resent { Principal::internal(name) } else { Principal::unrestricted(name) };
         let principal = principal.with_account(record.owner.account().unwrap_or(0));
         let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
         let (cancel, cancelled) = watch::channel(false);

@@ -4,8 +4,7 @@
 //! worker per active subscription. The worker consumes the topic through a consumer group, which tracks
 //! deliveries and retries. `delivery` configures it with the `payload` format and the retry `policy`.
 //!
-//! A subscription to a pattern has its group on a private *backlog* topic, which is bound to the pattern. The worker
-//! checks the owner's permission on the topic of each event.
+//! For a subscription to a pattern, the worker checks the owner's permission on the topic of each event.
 //!
 //! The broker keeps the events that a worker gives up on as `dead_letters`.
 

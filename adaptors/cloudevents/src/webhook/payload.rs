@@ -8,6 +8,7 @@ use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::webhook::Payload;
 use framegate_adaptor_api::{AdaptError, Egress};
 use framegate_broker::BACKLOG_TOPIC_PREFIX;
+use framegate_broker::internal::is_pattern;
 use framegate_frame::names::{ID, SOURCE};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -86,7 +87,9 @@ fn webhook_id<'a>(events: impl IntoIterator<Item = Egress<'a>>) -> String {
         let mut identity = Identity::default();
         visit(event, None, &mut identity);
         // A broadcast may give several topics of a pattern the same event, and the receiver needs each copy.
-        let topic = event.origin.name.starts_with(BACKLOG_TOPIC_PREFIX).then(|| event.envelope.key());
+        let origin = &event.origin.name;
+        let topic =
+            (is_pattern(origin) || origin.starts_with(BACKLOG_TOPIC_PREFIX)).then(|| event.envelope.key());
         for part in [identity.source.as_str(), identity.id.as_str()].into_iter().chain(topic) {
             hash.update((part.len() as u64).to_be_bytes());
             hash.update(part.as_bytes());

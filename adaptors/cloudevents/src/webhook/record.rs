@@ -4,7 +4,7 @@ use framegate_adaptor_api::state::Owner;
 use framegate_adaptor_api::store;
 use framegate_adaptor_api::webhook::Secret;
 use framegate_broker::internal::DeadLetterStore;
-use framegate_broker::{BACKLOG_TOPIC_PREFIX, BrokerError, GroupSpec, GroupStart, Name, Retry};
+use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -135,13 +135,9 @@ impl Record {
         [self.spec.rate, self.allowed_rate].into_iter().flatten().min()
     }
 
-    /// Returns the topic that the worker consumes, which is the backlog if the source is a pattern.
+    /// Returns the topic or pattern that the worker consumes.
     pub(crate) fn topic(&self) -> Result<Name, BrokerError> {
-        if self.spec.config.is_pattern() {
-            Name::topic(&format!("{BACKLOG_TOPIC_PREFIX}{}", self.id))
-        } else {
-            Name::topic(&self.spec.config.topic)
-        }
+        Name::declared(&self.spec.config.topic)
     }
 
     pub(crate) fn group_name(&self) -> Result<Name, BrokerError> {

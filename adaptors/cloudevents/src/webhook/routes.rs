@@ -339,7 +339,7 @@ impl Routes {
         record: &Record,
         query: &Query,
     ) -> Result<Response, Problem> {
-        let page = HistoryRequest::read(&record.topic()?, query)?.query;
+        let page = HistoryRequest::read(&record.group_name()?, query)?.query;
         let codec = self.context.codec.with_accept(record.spec.accept()?);
         // The owner of a pattern may have lost access to some of its topics.
         let is_visible = |event: &FeedEvent| {

@@ -11,9 +11,7 @@ use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_broker::internal::DeadLetterStore;
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{
-    AMQ_TOPIC, Arguments, BindTarget, BindingSpec, BrokerError, Define, GroupStart, Name, Principal, Request,
-};
+use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -249,21 +247,11 @@ impl Webhooks {
 
     /// Stores the record last, so that a stored subscription never misses an event.
     async fn store_new(&self, record: &Record) -> Result<(), Problem> {
-        let config = &record.spec.config;
-        if config.is_pattern() {
-            // After a crash, this tombstone removes the backlog, which no user could delete.
+        if record.spec.config.is_pattern() {
+            // After a crash, this tombstone removes the group, whose backlog would grow without end.
             self.store.put(&record.with_status(Status::Deleting)).await?;
         }
         self.define(Define::Group(record.group(record.spec.start()?)?)).await?;
-        if config.is_pattern() {
-            let binding = BindingSpec {
-                exchange: Name::from_static(AMQ_TOPIC),
-                target: BindTarget::Topic(record.topic()?),
-                key: Name::declared(&config.topic)?,
-                arguments: Arguments::default(),
-            };
-            self.define(Define::Bind(binding)).await?;
-        }
         Ok(self.store.put(record).await?)
     }
 
@@ -289,19 +277,10 @@ impl Webhooks {
     }
 
     async fn finish_delete(&self, record: &Record) -> Result<(), Problem> {
-        self.delete_group(record).await?;
+        self.delete_if_present(Define::DeleteGroup { topic: record.topic()?, group: record.group_name()? })
+            .await?;
         self.delete_dead_letters(&record.group_name()?).await?;
         Ok(self.store.delete(record).await?)
-    }
-
-    async fn delete_group(&self, record: &Record) -> Result<(), BrokerError> {
-        let group = record.group(GroupStart::Earliest)?;
-        let deletion = if record.spec.config.is_pattern() {
-            Define::DeleteTopic(group.topic)
-        } else {
-            Define::DeleteGroup { topic: group.topic, group: group.name }
-        };
-        self.delete_if_present(deletion).await
     }
 
     async fn delete_dead_letters(&self, group: &Name) -> Result<(), BrokerError> {

@@ -8,7 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::webhook::{Secret, Sink};
 use framegate_broker::external::patterns_overlap;
-use framegate_broker::{Access, BrokerError, GroupStart, Kind, Name, PRESENCE_PREFIX, Principal};
+use framegate_broker::internal::is_pattern;
+use framegate_broker::{Access, BrokerError, GroupStart, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -85,17 +86,13 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// Returns whether the source is a pattern. Presence events count as one, because no topic stores them.
     pub(crate) fn is_pattern(&self) -> bool {
-        self.topic.contains(['*', '#']) || self.topic.starts_with(PRESENCE_PREFIX)
+        is_pattern(&self.topic)
     }
 
     fn check(&self) -> Result<(), Problem> {
-        Name::declared(&self.topic).map_err(|error| invalid_member("config/topic", &error.to_string()))?;
-        if let Some(word) = self.topic.split('.').find(|word| word.len() > 1 && word.contains(['*', '#'])) {
-            let detail = format!("has a wildcard inside {word:?}: expected a whole word, as in rooms.*");
-            return Err(invalid_member("config/topic", &detail));
-        }
+        Name::topic_or_pattern(&self.topic)
+            .map_err(|error| invalid_member("config/topic", &error.to_string()))?;
         if self.is_pattern() && parse_start(&self.from) != Some(GroupStart::Latest) {
             return Err(invalid_member("config/from", "must be latest for a pattern"));
         }

@@ -86,7 +86,9 @@ impl BindingSession {
             Source::Topics(patterns, ..) => {
                 patterns.iter().find(|name| Name::topic(name).is_ok()).map(|name| name.as_str().to_owned())
             }
-            Source::Leased(Leased::Group(membership)) => Some(membership.group.topic.as_str().to_owned()),
+            Source::Leased(Leased::Group(membership)) => {
+                Name::topic(&membership.group.topic).ok().map(|topic| topic.as_str().to_owned())
+            }
             Source::Leased(Leased::Queue(_)) => None,
         };
         Ok(Self {

@@ -25,7 +25,7 @@ pub(crate) struct Joining {
 impl Handler {
     pub(super) fn group_consume(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let payload = call.payload;
-        let topic = Name::topic(payload.text_or_empty(Key::Topic))?;
+        let topic = Name::topic_or_pattern(payload.text_or_empty(Key::Topic))?;
         let name = Name::declared(payload.text_or_empty(Key::Group))?;
         if let Some(principal) = &self.principal {
             // A user who may not join must not create the group either.

@@ -61,6 +61,8 @@ pub enum Action<'a> {
     SubscribeShared(&'a str),
     /// Takes messages away from the other readers of a queue or topic, or settles their deliveries.
     Consume(Kind, &'a str),
+    /// Uses what a consumer group reads: a topic, or every topic that a pattern matches.
+    UseGroupTopic(Access, &'a str),
     /// Joins a consumer group of a topic, by the topic and the group's name.
     JoinGroup(&'a str, &'a str),
     /// Keeps receiving a topic through a webhook that already exists.

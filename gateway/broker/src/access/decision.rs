@@ -6,7 +6,7 @@
 use super::{Action, HIDDEN_NAME, Principal, Trust, groups, overlap};
 use crate::AMQ_TOPIC;
 use crate::access::topic_grant;
-use crate::types::backlog::is_backlog;
+use crate::types::backlog::{is_backlog, is_pattern};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::{internal, presence_key};
@@ -59,6 +59,12 @@ impl Principal {
         let may = |action| self.decide(action, vhost).is_ok();
         let names = |access, kind| rights.pattern(access, kind, vhost);
         let has_all_names = |access, kind| names(access, kind).is_some_and(|names| names.matches_all());
+        let has_all_matches = |access, pattern: &str| {
+            names(access, Kind::Topic).is_some_and(|topics| {
+                topics.covers_binding(pattern)
+                    || topics.prefix_glob().is_some_and(|glob| glob.covers_binding(pattern))
+            })
+        };
         let in_vhost = |is_allowed| allow_if(is_allowed, Read, Kind::Vhost, vhost);
 
         match action {
@@ -180,12 +186,7 @@ impl Principal {
                 allow_if(can_match, Read, Kind::Topic, pattern)
             }
             ReadAllTopics(pattern) => {
-                let key = presence_key::topic_of(pattern);
-                let is_covered = names(Read, Kind::Topic).is_some_and(|topics| {
-                    topics.covers_binding(key)
-                        || topics.prefix_glob().is_some_and(|glob| glob.covers_binding(key))
-                });
-                allow_if(is_covered, Read, Kind::Topic, pattern)?;
+                allow_if(has_all_matches(Read, presence_key::topic_of(pattern)), Read, Kind::Topic, pattern)?;
                 require(UseKey(Read, AMQ_TOPIC, None))
             }
             // Scopes can grant a queue without the topic of its name.
@@ -229,13 +230,24 @@ impl Principal {
             SubscribeShared(pattern) => self.own_rights().decide(SubscribeSession(pattern), vhost),
             Consume(kind, name) => {
                 allow_if(trust != Trust::AnonymousReader, Read, kind, name)?;
-                self.own_rights().decide(Use(Read, kind, name), vhost)
+                let read =
+                    if kind == Kind::Topic { UseGroupTopic(Read, name) } else { Use(Read, kind, name) };
+                self.own_rights().decide(read, vhost)
+            }
+            // Any member may get any event, so a part of a pattern's topics is not enough.
+            UseGroupTopic(access, topic) => {
+                require(Use(access, Kind::Topic, topic))?;
+                match access {
+                    _ if !is_pattern(topic) => Ok(()),
+                    Read => require(ReadAllTopics(topic)),
+                    _ => allow_if(has_all_matches(access, topic), access, Kind::Topic, topic),
+                }
             }
             JoinGroup(topic, group) => {
-                require(Use(Read, Kind::Topic, topic))?;
+                require(UseGroupTopic(Read, topic))?;
                 allow_if(may(Consume(Kind::Topic, topic)), Read, Kind::Group, topic)?;
                 let is_private = !self.joins_private_groups && groups::is_private(group);
-                if is_private { require(Use(Configure, Kind::Topic, topic)) } else { Ok(()) }
+                if is_private { require(UseGroupTopic(Configure, topic)) } else { Ok(()) }
             }
             // Unlike a new webhook, one of an earlier release may depend on a public topic.
             KeepWebhook(topic) => self.service_rights().decide(Use(Read, Kind::Topic, topic), vhost),

@@ -1,6 +1,7 @@
-//! The consumer groups that a plugin keeps for one subscriber.
+//! The consumer groups that a plugin keeps for one subscriber, and the private topics of groups.
 
 use super::Principal;
+use crate::types::backlog::is_backlog;
 use crate::types::reserved_names::ReservedNames;
 
 pub(crate) fn has_dead_letter_store(group: &str) -> bool {
@@ -16,5 +17,10 @@ impl Principal {
     #[must_use]
     pub fn with_private_groups(self) -> Self {
         Self { joins_private_groups: true, ..self }
+    }
+
+    /// Returns whether lists show a topic that the user may see. They show a backlog's group instead of the backlog.
+    pub(crate) fn may_list(&self, topic: &str) -> bool {
+        self.is_internal() || !is_backlog(topic)
     }
 }

@@ -31,10 +31,11 @@ fn binding_target(target: &BindTarget) -> (Kind, &Name) {
 /// Removes the entries of a list reply that the principal may not see.
 pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply) {
     let visible = |kind, name: &Name| is_visible(principal, kind, name, vhost);
+    let listed = |kind, name: &Name| visible(kind, name) && principal.may_list(name);
     match reply {
         Reply::Queues(queues) => queues.retain(|queue| visible(Kind::Queue, &queue.name)),
         Reply::Exchanges(exchanges) => exchanges.retain(|exchange| visible(Kind::Exchange, &exchange.name)),
-        Reply::Topics(topics) => topics.retain(|topic| visible(Kind::Topic, &topic.name)),
+        Reply::Topics(topics) => topics.retain(|topic| listed(Kind::Topic, &topic.name)),
         Reply::Presence(presence) if !principal.may(Action::SeeGroupMembers, vhost) => {
             presence.members.clear();
         }
@@ -44,7 +45,7 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
         }),
         Reply::Bindings(bindings) => bindings.retain(|binding| {
             let (kind, target) = binding_target(&binding.target);
-            visible(Kind::Exchange, &binding.exchange) && visible(kind, target)
+            visible(Kind::Exchange, &binding.exchange) && listed(kind, target)
         }),
         _ => {}
     }
@@ -181,6 +182,8 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         check(service, vhost, request)?;
     }
     let require = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
+    let require_for_group =
+        |access, topic: &Name| principal.authorize(Action::UseGroupTopic(access, topic), vhost);
     let require_publish = |exchange: &Name, key: Option<&Name>| {
         principal.authorize(Action::Forward(exchange, key.map(Name::as_str)), vhost)
     };
@@ -246,10 +249,10 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
             Define::Topic(spec) => require(Access::Configure, Kind::Topic, &spec.name),
             Define::DeleteTopic(name) => require(Access::Configure, Kind::Topic, name),
             Define::Group(spec) => {
-                require(Access::Configure, Kind::Topic, &spec.topic)?;
+                require_for_group(Access::Configure, &spec.topic)?;
                 match &spec.dead_letter_topic {
                     Some(dead_letter_topic) => {
-                        require(Access::Read, Kind::Topic, &spec.topic)?;
+                        require_for_group(Access::Read, &spec.topic)?;
                         require(Access::Write, Kind::Topic, dead_letter_topic)
                     }
                     None => Ok(()),
@@ -257,7 +260,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
             }
             Define::DeleteGroup { topic, .. }
             | Define::SeekGroup { topic, .. }
-            | Define::ReplayGroup { topic, .. } => require(Access::Configure, Kind::Topic, topic),
+            | Define::ReplayGroup { topic, .. } => require_for_group(Access::Configure, topic),
             Define::ExchangePassive(name) => require_visible(Kind::Exchange, name),
             Define::QueuePassive(name) => principal.authorize(Action::ProbeQueue(name), vhost),
         },

@@ -125,6 +125,7 @@ impl<'a> Admin<'a> {
             for vhost in &remaining {
                 stats.topics.append(&mut self.read_topic_range(principal, vhost, 0..usize::MAX).await?);
             }
+            stats.topics.retain(|topic| principal.may_list(&topic.name));
             stats.queues.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
             stats.topics.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
             stats.groups.sort_by(|a, b| (&a.vhost, &a.topic, &a.name).cmp(&(&b.vhost, &b.topic, &b.name)));

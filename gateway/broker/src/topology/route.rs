@@ -13,7 +13,7 @@ use super::snapshot::{Exchange, Table, Topology, Vhost};
 use super::targets::{ExternalTarget, Targets};
 use crate::types::definition::{ExchangeKind, HashProperty};
 use crate::types::error::{BrokerError, Kind};
-use crate::types::ids::{QueueId, WatchId};
+use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::presence_key::{self, PRESENCE_PREFIX};
@@ -181,6 +181,21 @@ impl Topology {
 
     /// Returns the queues whose bindings on `amq.topic` match a topic name.
     pub(crate) fn bound_queues(&self, vhost: &str, topic: &str) -> impl Iterator<Item = QueueId> {
+        self.bound_to(vhost, topic).filter_map(|destination| match destination {
+            Destination::Queue(id) => Some(*id),
+            Destination::Watch(_) | Destination::Exchange(_) | Destination::Topic(_) => None,
+        })
+    }
+
+    /// Like `bound_queues`, for the topics that have such a binding.
+    pub(crate) fn bound_topics(&self, vhost: &str, topic: &str) -> impl Iterator<Item = TopicId> {
+        self.bound_to(vhost, topic).filter_map(|destination| match destination {
+            Destination::Topic(id) => Some(*id),
+            Destination::Watch(_) | Destination::Exchange(_) | Destination::Queue(_) => None,
+        })
+    }
+
+    fn bound_to(&self, vhost: &str, topic: &str) -> impl Iterator<Item = &Destination> {
         let mut matches = Matches::default();
         if let Ok(exchange) = self.entry_exchange(vhost, crate::AMQ_TOPIC)
             && let Table::AmqTopic(trie) = &exchange.first.table
@@ -189,10 +204,7 @@ impl Topology {
         }
         matches.entries.sort_unstable_by_key(|entry| entry.order);
         matches.entries.dedup();
-        matches.entries.into_iter().filter_map(|entry| match entry.destination {
-            Destination::Queue(id) => Some(id),
-            Destination::Watch(_) | Destination::Exchange(_) | Destination::Topic(_) => None,
-        })
+        matches.entries.into_iter().map(|entry| &entry.destination)
     }
 
     /// Adds the watches that match a topic name, without duplicates.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
+use crate::types::backlog::is_pattern;
 use crate::types::callback::DropGuard;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, ConsumerId, Offset};
@@ -32,7 +33,7 @@ use crate::types::name::Name;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupSpec {
-    /// The topic, which is created if it does not exist.
+    /// The topic, which is created if it does not exist, or a pattern. A group on a pattern must start at `Latest`.
     pub topic: Name,
     /// The group name, unique within the topic.
     pub name: Name,
@@ -128,6 +129,20 @@ pub enum GroupStart {
     Offset(Offset),
     /// The first event at or after this time, in ms since the Unix epoch.
     Time(u64),
+}
+
+impl GroupStart {
+    /// Checks that a new group of `topic` can start here.
+    ///
+    /// # Errors
+    /// `Invalid` for any position but `Latest` on a pattern, whose events the group collects only from its creation.
+    pub fn check_for(self, topic: &str) -> Result<(), BrokerError> {
+        if self == Self::Latest || !is_pattern(topic) {
+            return Ok(());
+        }
+        let reason = "can only be followed from latest; omit the option from";
+        Err(BrokerError::Invalid { what: "pattern", value: topic.to_owned(), reason })
+    }
 }
 
 /// How a group assigns events to its members.

@@ -103,6 +103,21 @@ impl Name {
         Self::declared(text)
     }
 
+    /// Creates the name of what a consumer group reads: a topic, or a pattern such as `tenants.*.orders`.
+    ///
+    /// # Errors
+    /// Returns `Invalid` if [`declared`](Self::declared) would, or if a wildcard is only a part of a word.
+    pub fn topic_or_pattern(text: &str) -> Result<Self, BrokerError> {
+        if text.split('.').any(|word| word.len() > 1 && word.contains(['*', '#'])) {
+            return Err(BrokerError::Invalid {
+                what: "topic",
+                value: text.chars().take(80).collect(),
+                reason: "has a wildcard that is not a whole word between dots",
+            });
+        }
+        Self::declared(text)
+    }
+
     /// Creates a name from a string literal.
     ///
     /// # Panics

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use framegate_adaptor_api::webhook::WebhookStatus;
+use framegate_broker::external::patterns_overlap;
 use framegate_broker::internal::{self, StepKind, StepOutcome, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +80,9 @@ impl Explanation {
             if step.kind == "topic" {
                 topic.clone_from(&step.name);
             } else if step.kind == "group" && step.outcome == "receives" {
-                let group = groups.iter().find(|group| group.topic == topic && group.name == step.name);
+                let group = groups
+                    .iter()
+                    .find(|group| group.name == step.name && patterns_overlap(&group.topic, &topic));
                 if let Some(filter) = group.and_then(|group| group.filter.as_deref()) {
                     step.detail.push_str("; it skips the event unless its filter matches: ");
                     step.detail.push_str(filter);

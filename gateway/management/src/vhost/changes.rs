@@ -1,9 +1,7 @@
 //! Changes the definitions, policies and limits of a vhost.
 
 use framegate_broker::policy::{Policy, PolicyError, PolicyKind};
-use framegate_broker::{
-    Access, BACKLOG_TOPIC_PREFIX, BindTarget, BindingSpec, Define, Kind, Name, Reply, Request,
-};
+use framegate_broker::{Access, BindTarget, BindingSpec, Define, Kind, Name, Reply, Request};
 
 use super::VhostAdmin;
 use crate::{Error, Role};
@@ -27,10 +25,11 @@ impl VhostAdmin {
     /// Fails for the private group of an existing webhook, which records the events that the webhook is owed.
     async fn refuse_webhook_group(&self, topic: &Name, group: &Name) -> Result<(), Error> {
         let Some(id) = group.as_str().strip_prefix("webhook-") else { return Ok(()) };
-        let is_backlog = topic.starts_with(BACKLOG_TOPIC_PREFIX);
-        let is_in_use = self.webhooks().await.iter().any(|webhook| {
-            webhook.id == id && (is_backlog || webhook.source.as_deref() == Some(topic.as_str()))
-        });
+        let is_in_use = self
+            .webhooks()
+            .await
+            .iter()
+            .any(|webhook| webhook.id == id && webhook.source.as_deref() == Some(topic.as_str()));
         if !is_in_use {
             return Ok(());
         }

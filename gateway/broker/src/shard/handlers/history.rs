@@ -1,7 +1,7 @@
 //! Removes events from a topic's history at a client's request.
 //!
 //! The copies that the broker keeps in order to deliver an event go too: the retained message, the messages that wait
-//! for sessions and routes, and the backlogs and dead letters of webhooks. A copy in a client's queue or in another
+//! for sessions and routes, and the backlogs and dead letters of groups. A copy in a client's queue or in another
 //! topic has been delivered, and stays.
 //!
 //! If a copy can only be recognised by its content, the removal changes nothing, has the bodies read, and starts again.
@@ -20,13 +20,11 @@ use crate::shard::bodies::DeferredRead;
 use crate::shard::command::{BodyHashes, PendingRemoval};
 use crate::shard::ids::AnswerTo;
 use crate::state::{NO_BLOCK, OPEN_BLOCK, QueueState, TopicEntry, TopicState};
-use crate::topology::Targets;
-use crate::types::backlog::is_backlog;
 use crate::types::error::BrokerError;
 use crate::types::history::{EventRemoval, RemovedEvents};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::internal::QueueRole;
-use crate::types::message::{Envelope, Keys};
+use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
@@ -90,6 +88,13 @@ fn try_remove(shard: &mut Shard, removal: &PendingRemoval) -> Result<Attempt, Br
         let reason = "is stored in an external engine, such as Kafka or RocketMQ; remove its events there";
         return Err(BrokerError::Invalid { what: "topic", value: name.to_string(), reason });
     }
+    // An idle topic may have been deleted while a group is still owed its events.
+    if request.offsets.is_none()
+        && topic::find(shard, vhost, name).is_none()
+        && group::backlogs_of(shard, vhost, name).iter().any(|backlog| !all_copies(backlog, name).is_empty())
+    {
+        topic::find_or_create(shard, vhost, name)?;
+    }
     let state = topic::resolve(shard, vhost, name)?;
     let id = state.id;
     let offsets = select(state, request.offsets.as_deref());
@@ -107,7 +112,7 @@ fn try_remove(shard: &mut Shard, removal: &PendingRemoval) -> Result<Attempt, Br
         originals.match_copy(value.body, None, time_ms)
     });
     let queued = find_queued_copies(shard, state, retained_ms, &originals);
-    let mut copies = find_backlog_copies(shard, state, &offsets);
+    let mut copies = find_backlog_copies(shard, state, request.offsets.is_some().then_some(&offsets));
     let sources = copies.iter().map(|(backlog, offsets)| (*backlog, offsets)).chain([(id, &offsets)]);
     let dead_letters: Vec<_> = sources
         .flat_map(|(source, offsets)| {
@@ -170,19 +175,28 @@ fn entries<'a>(topic: &'a TopicState, offsets: &'a SeqSet) -> impl Iterator<Item
     offsets.runs().iter().flat_map(of_run).map(|(_, entry)| entry)
 }
 
-/// Returns the offsets at which each backlog has copies of the events.
-fn find_backlog_copies(shard: &Shard, topic: &TopicState, offsets: &SeqSet) -> Vec<(TopicId, SeqSet)> {
-    let keys: Keys = smallvec![topic.spec.name.clone()];
-    let mut targets = Targets::default();
-    if shard.topology.current().route(&topic.vhost, AMQ_TOPIC, &keys, &|_| {}, &mut targets).is_err() {
-        return Vec::new();
-    }
-    let topics = targets.topics.iter().filter_map(|id| shard.log.logged().topic(*id));
+/// Returns the offsets at which each backlog has copies of the events, or with `None`, of any event of the topic.
+fn find_backlog_copies(
+    shard: &Shard,
+    topic: &TopicState,
+    offsets: Option<&SeqSet>,
+) -> Vec<(TopicId, SeqSet)> {
     let copies_in = |backlog: &TopicState| {
-        let copies = entries(topic, offsets).filter_map(|entry| find_copy(backlog, topic, entry));
-        (backlog.id, SeqSet::from_unsorted(copies.collect()))
+        let copies = match offsets {
+            Some(offsets) => {
+                entries(topic, offsets).filter_map(|entry| find_copy(backlog, topic, entry)).collect()
+            }
+            None => all_copies(backlog, &topic.spec.name),
+        };
+        (backlog.id, SeqSet::from_unsorted(copies))
     };
-    topics.filter(|other| is_backlog(&other.spec.name)).map(copies_in).collect()
+    group::backlogs_of(shard, &topic.vhost, &topic.spec.name).into_iter().map(copies_in).collect()
+}
+
+/// Includes the copies that a group has kept for longer than the topic has kept their originals.
+fn all_copies(backlog: &TopicState, topic: &Name) -> Vec<Seq> {
+    let offsets = backlog.entries.iter().map(|(offset, _)| offset);
+    offsets.filter(|offset| backlog.envelope(Offset(*offset)).keys.contains(topic)).map(Seq).collect()
 }
 
 /// A publish appends to its topic first, and then to the backlogs. The copy is therefore the backlog's next event,

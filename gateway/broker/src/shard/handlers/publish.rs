@@ -5,7 +5,7 @@
 
 use framegate_frame::Frame;
 use framegate_storage::{Lsn, StoredBody};
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use super::{
     Shard, define, delayed_exchange, enqueue, ephemeral, failure, group, job, overflow, problems, reply,
@@ -423,14 +423,19 @@ pub(super) fn distribute(
     }
     hide_moves(&mut envelope);
     trace::on_broadcast(shard, &envelope, targets);
-    publish_to_topics(shard, vhost, envelope, frame, body, targets, &mut outcome);
+    let missed = group::missed_backlogs(shard, &envelope, targets);
+    body = publish_to_topics(shard, vhost, envelope, frame, body, targets, &mut outcome);
+    for (backlog, envelope) in missed {
+        let targets = Targets { topics: smallvec![backlog], ..Targets::default() };
+        publish_to_topics(shard, vhost, envelope, frame, body, &targets, &mut outcome);
+    }
     if !outcome.published.routed {
         Metrics::add(&shard.ctx.shared.metrics.unroutable, 1);
     }
     outcome
 }
 
-/// Appends a message to the target topics, and queues it for live subscribers.
+/// Appends a message to the target topics, and queues it for live subscribers. Returns its stored body.
 pub(super) fn publish_to_topics(
     shard: &mut Shard,
     vhost: &Name,
@@ -439,7 +444,7 @@ pub(super) fn publish_to_topics(
     mut body: Option<Body>,
     targets: &Targets,
     outcome: &mut PublishOutcome,
-) {
+) -> Option<Body> {
     let mut is_retained_under_key = false;
     for (index, &topic) in targets.topics.iter().enumerate() {
         let Some(state) = shard.log.logged().topic(topic) else { continue };
@@ -475,6 +480,7 @@ pub(super) fn publish_to_topics(
     if !targets.watches.is_empty() && !is_retained_under_key {
         shard.topics.push_unretained(vhost.clone(), envelope, frame.clone(), &shard.log);
     }
+    body
 }
 
 /// Publishes the broker events that were emitted since the last call.

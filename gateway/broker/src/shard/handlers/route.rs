@@ -18,6 +18,7 @@ use crate::record::{Body, SeqSet};
 use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{record_move, unmark_reply_copy};
+use crate::state::TopicState;
 use crate::topology::Targets;
 use crate::types::arguments::DeclarationRules;
 use crate::types::backlog::with_source_topic;
@@ -398,24 +399,29 @@ fn requeue_leased(shard: &mut Shard, key: ConsumerKey) {
     shard.route_pulls.resume(&mut shard.consumers, &mut shard.queues);
 }
 
-/// Returns the backlog queues of routes that must receive a message but are not in `targets`. Backlogs are
-/// bound to `amq.topic`, so routing misses them when a message reaches a topic in another way, for example as
-/// a publish to a stream.
+/// Returns the target topics that a message does not reach by their name on `amq.topic`, as with a publish to a stream.
+/// Backlogs are bound to that exchange, so routing misses those of these topics.
+pub(super) fn topics_outside_amq_topic<'a>(
+    shard: &'a Shard,
+    envelope: &'a Envelope,
+    targets: &'a Targets,
+) -> impl Iterator<Item = &'a TopicState> {
+    let topics = targets.topics.iter().filter_map(|id| shard.log.logged().topic(*id));
+    topics.filter(|topic| !(targets.via_amq_topic && envelope.keys.contains(&topic.spec.name)))
+}
+
+/// Returns the backlog queues of routes that must receive a message but are not in `targets`.
 pub(super) fn missed_backlogs(
     shard: &Shard,
     envelope: &Envelope,
     targets: &Targets,
 ) -> SmallVec<[QueueId; 4]> {
     let mut queues = SmallVec::new();
-    for topic in targets.topics.iter().filter_map(|id| shard.log.logged().topic(*id)) {
-        if !(targets.via_amq_topic && envelope.keys.contains(&topic.spec.name)) {
-            queues.extend(shard.topology.current().bound_queues(&topic.vhost, &topic.spec.name).filter(
-                |id| {
-                    !targets.queues.contains(id)
-                        && shard.log.queue(*id).is_some_and(|queue| queue.role == QueueRole::RouteBacklog)
-                },
-            ));
-        }
+    for topic in topics_outside_amq_topic(shard, envelope, targets) {
+        queues.extend(shard.topology.current().bound_queues(&topic.vhost, &topic.spec.name).filter(|id| {
+            !targets.queues.contains(id)
+                && shard.log.queue(*id).is_some_and(|queue| queue.role == QueueRole::RouteBacklog)
+        }));
     }
     queues
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::{Shard, dry_run, not_found, query, session};
+use super::{Shard, dry_run, group, not_found, query, session};
 use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
 use crate::shard::command::{MonitorRequest, TopicSlice};
 use crate::shard::queue::Queue;
@@ -215,7 +215,7 @@ fn group_stats(shard: &Shard, group: &GroupState) -> Option<GroupStats> {
     let topic = shard.log.logged().topic(group.topic)?;
     Some(GroupStats {
         vhost: group.vhost.clone(),
-        topic: group.spec.topic.clone(),
+        topic: group::source_of(shard, group),
         name: group.spec.name.clone(),
         lag: shard.log.message_count(group.id),
         unacked: queue.leased(),

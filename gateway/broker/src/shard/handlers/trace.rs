@@ -10,7 +10,7 @@ use crate::record::{SeqSet, Settled};
 use crate::shard::command::RoutedPublish;
 use crate::topology::Targets;
 use crate::trace::{Destination, Operation, Share, error_type};
-use crate::types::backlog::is_backlog;
+use crate::types::backlog::{is_backlog, is_pattern};
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, Offset, QueueId, Seq, TopicId};
 use crate::types::internal::QueueRole;
@@ -125,7 +125,11 @@ pub(super) fn on_append(shard: &mut Shard, topic: TopicId, offset: Offset, envel
     }
     for &id in shard.groups.of_topic(topic) {
         let Some(spec) = shard.log.logged().group(id).map(|group| &group.spec) else { continue };
-        let name = if is_backlog(&spec.topic) { envelope.key() } else { spec.topic.as_str() };
+        let name = if is_pattern(&spec.topic) || is_backlog(&spec.topic) {
+            envelope.key()
+        } else {
+            spec.topic.as_str()
+        };
         shard.traces.add_copy((id, Seq(offset.0)), || Destination::of_group(name, &spec.name), &shard.ctx);
     }
 }

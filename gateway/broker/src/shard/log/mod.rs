@@ -184,10 +184,10 @@ impl ShardLog {
         Some((group, self.logged.topic(group.topic)?))
     }
 
-    /// Returns the vhost and name of a queue, or of the topic that a consumer group reads.
+    /// Returns the vhost and name of a queue, or of the topic or pattern that a consumer group reads.
     pub(crate) fn source_name(&self, queue: QueueId) -> Option<(&Name, &Name)> {
         if is_group(queue) {
-            return self.group_and_topic(queue).map(|(_, topic)| (&topic.vhost, &topic.spec.name));
+            return self.logged.group(queue).map(|group| (&group.vhost, &group.spec.topic));
         }
         self.queue(queue).map(|state| (&state.vhost, &state.spec.name))
     }

@@ -2,13 +2,14 @@
 
 use framegate_storage::Lsn;
 
-use super::filter;
 use super::query::info_reply;
+use super::{filter, pattern};
 use crate::limits::GROUPS_MAX;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::group::GroupView;
 use crate::shard::handlers::{Shard, consume, define, not_found, quota, settle, topic};
 use crate::shard::topic::offset_at;
+use crate::types::backlog::is_pattern;
 use crate::types::dead_letter_store::DeadLetterStore;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::{GroupSpec, GroupStart};
@@ -16,8 +17,11 @@ use crate::types::ids::{ConnectionId, Offset, QueueId, TopicId};
 use crate::types::name::Name;
 use crate::types::request::Reply;
 
-/// Looks up a group by topic and name.
+/// Looks up a group by its topic or pattern, and its name.
 pub(crate) fn find(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -> Result<QueueId, BrokerError> {
+    if is_pattern(topic) {
+        return pattern::find(shard, vhost, topic, name).ok_or_else(|| not_found(Kind::Group, name, vhost));
+    }
     let has_name = |id: &QueueId| shard.log.logged().group(*id).is_some_and(|group| group.spec.name == *name);
     let topic = shard.topology.current().topic(vhost, topic);
     topic
@@ -47,7 +51,11 @@ pub(crate) fn declare(
     }
     quota::admit_group(shard, connection)?;
 
-    let topic = topic::find_or_create(shard, vhost, &spec.topic)?;
+    let topic = if is_pattern(&spec.topic) {
+        pattern::create_backlog(shard, connection, vhost, &spec)?
+    } else {
+        topic::find_or_create(shard, vhost, &spec.topic)?
+    };
     let id = insert(shard, vhost, topic, spec)?;
     Ok(info_reply(shard, id))
 }
@@ -96,8 +104,12 @@ pub(crate) fn delete(
 ) -> Result<Reply, BrokerError> {
     let id = find(shard, vhost, topic, name)?;
     let lag = shard.log.message_count(id);
+    let backlog = shard.log.logged().group(id).map(|group| group.topic).filter(|_| is_pattern(topic));
     deactivate(shard, id);
     shard.log.append_synced(Record::DeleteGroup { id });
+    if let Some(backlog) = backlog {
+        topic::remove(shard, backlog);
+    }
     Ok(Reply::Removed { messages: lag })
 }
 

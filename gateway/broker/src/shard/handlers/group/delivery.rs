@@ -176,7 +176,7 @@ fn deliver(
     let GroupView { group, topic } = GroupView::new(shard.log.logged(), id)?;
     let envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
     let origin =
-        Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: group.topic.0, seq: offset };
+        Origin { vhost: topic.vhost.clone(), name: group.spec.topic.clone(), id: group.topic.0, seq: offset };
     let seen_before = shard.groups.get(id)?.is_redelivery(offset);
     let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
     let is_pull = mode.is_some();

@@ -1,21 +1,23 @@
 //! Read-only queries on consumer groups and their members.
 
 use super::definition::find;
+use super::pattern::source_of;
 use crate::shard::handlers::{Shard, not_found, topic};
 use crate::state::GroupState;
+use crate::types::backlog::is_pattern;
 use crate::types::error::{BrokerError, Kind};
-use crate::types::group::{GroupInfo, MemberInfo, Presence};
+use crate::types::group::{GroupInfo, GroupSpec, MemberInfo, Presence};
 use crate::types::ids::{Offset, QueueId};
 use crate::types::name::Name;
 use crate::types::request::Reply;
 
-/// Lists the groups of a vhost or of one topic, ordered by topic and name.
+/// Lists the groups of a vhost or of one topic or pattern, ordered by topic and name.
 pub(crate) fn list(shard: &Shard, vhost: &Name, topic_name: Option<&Name>) -> Result<Reply, BrokerError> {
-    if let Some(name) = topic_name {
+    if let Some(name) = topic_name.filter(|name| !is_pattern(name)) {
         topic::find(shard, vhost, name).ok_or_else(|| not_found(Kind::Topic, name, vhost))?;
     }
     let matches = |group: &&GroupState| {
-        group.vhost == *vhost && topic_name.is_none_or(|name| group.spec.topic == *name)
+        group.vhost == *vhost && topic_name.is_none_or(|name| source_of(shard, group) == *name)
     };
     let mut groups: Vec<_> =
         shard.log.logged().groups().filter(matches).filter_map(|group| group_info(shard, group.id)).collect();
@@ -46,7 +48,7 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
     let stored = shard.log.logged().group(id)?;
     let group = shard.groups.get(id)?;
     Some(GroupInfo {
-        spec: stored.spec.clone(),
+        spec: GroupSpec { topic: source_of(shard, stored), ..stored.spec.clone() },
         filter: shard.groups.filter(id).filter(|filter| !filter.is_empty()).map(str::to_owned),
         floor: Offset(stored.floor()),
         settled_above: stored.settled().len(),
