@@ -107,5 +107,6 @@ fn distribution_name(distribution: &Distribution) -> &'static str {
         Distribution::LoadBalance => "balanced",
         Distribution::Sticky(_) => "sticky",
         Distribution::Filtered => "filtered",
+        Distribution::Ordered => "ordered",
     }
 }

@@ -110,8 +110,8 @@ pub use types::event::{AMQ_EVENT, ConnectionEvent, EventInfo, EventKind, SettleD
 pub use types::fence::Fence;
 pub use types::glob::Glob;
 pub use types::group::{
-    Distribution, Filter, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
-    Member, MemberInfo, MemberState, Presence, Retry,
+    BlockedKey, BlockedKeys, Distribution, Filter, GroupCounts, GroupInfo, GroupSpec, GroupStart, History,
+    HistoryQuery, KeySource, Member, MemberInfo, MemberState, Presence, Retry,
 };
 pub use types::headers::{DeathHeaders, HeaderTable, HeadersFn, JSON_HEADER_PREFIX, UserHeaderFn};
 pub use types::ids::{

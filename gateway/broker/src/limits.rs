@@ -96,6 +96,17 @@ pub(crate) const DEAD_LETTERS_AGE_MS_MAX: u64 = 30 * 86_400_000;
 pub(crate) const DEAD_LETTERS_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Internal: maximum number of events in a sticky or filtered group that are assigned but waiting for credit.
 pub const GROUP_ASSIGNED_MAX: usize = 1024;
+/// Maximum number of an ordered group's events that wait for earlier events of their keys. At the limit, the group
+/// reads no newer event.
+pub const GROUP_WAITING_MAX: u64 = 1_000_000;
+/// Maximum number of an ordered group's keys, and of its events without a key, that are in progress or have failed.
+pub const GROUP_KEYS_MAX: usize = 100_000;
+/// Maximum number of blocked keys that a group's status lists.
+pub const BLOCKED_KEYS_LISTED_MAX: usize = 100;
+/// Time for which a named member of a sticky group keeps its keys after a pull.
+pub const MEMBER_AWAY_MS: u64 = 30_000;
+/// Maximum number of a sticky group's members that keep their keys between pulls.
+pub const MEMBERS_AWAY_MAX: usize = 1024;
 /// Time at its prefetch limit after which a group member is reported as slow.
 pub const SLOW_MEMBER_MS: u64 = 10_000;
 /// Maximum number of events in a history page.

@@ -4,7 +4,7 @@
 //! DefineGroup  id, topic, vhost, topic name, name, floor,
 //!              flags u8 (bit 0 dead-letter topic, 1 TTL, 2 lease), [dead-letter topic], [TTL], [lease],
 //!              distribution u8 (0 load-balance, 1 sticky by routing key, 2 sticky by attribute,
-//!              3 sticky by header, 4 filtered), [attribute or header name],
+//!              3 sticky by header, 4 filtered, 5 ordered), [attribute or header name],
 //!              attempt limit, base delay, maximum delay, jitter u8
 //! DeleteGroup  id
 //! SeekGroup    id, floor
@@ -122,6 +122,7 @@ fn encode_spec(out: &mut Vec<u8>, spec: &GroupSpec, floor: u64) {
         Distribution::Sticky(KeySource::Attribute(name)) => (2, Some(name)),
         Distribution::Sticky(KeySource::Header(name)) => (3, Some(name)),
         Distribution::Filtered => (4, None),
+        Distribution::Ordered => (5, None),
     };
     out.push(code);
     if let Some(name) = name {
@@ -207,6 +208,7 @@ fn decode_spec(f: &mut Fields<'_>) -> Result<(GroupSpec, u64), DecodeError> {
         2 => Distribution::Sticky(KeySource::Attribute(f.name("attribute")?)),
         3 => Distribution::Sticky(KeySource::Header(f.name("header")?)),
         4 => Distribution::Filtered,
+        5 => Distribution::Ordered,
         code => return Err(DecodeError(format!("unknown distribution {code}"))),
     };
     let retry = Retry {

@@ -85,6 +85,11 @@ impl GroupState {
         self.failed.get(&offset).map_or(0, |f| f.attempts)
     }
 
+    /// Returns the time of an event's next attempt in Unix milliseconds, or 0 if it has no delay.
+    pub(crate) fn retry_due_ms(&self, offset: u64) -> u64 {
+        self.failed.get(&offset).map_or(0, |f| f.due_ms)
+    }
+
     /// Iterates over the unsettled events that have failed.
     pub(crate) fn failed(&self) -> impl Iterator<Item = (u64, RetryState)> + '_ {
         self.failed.iter().map(|(offset, failed)| (*offset, *failed))

@@ -158,6 +158,10 @@ pub enum Distribution {
     /// Each event that matches the group's filter goes to the least loaded member, and the others are skipped. The
     /// first member's [`Member::filter`] becomes the group's, and a member with another one is refused.
     Filtered,
+    /// Each `partitionkey` has at most one event in progress, which any member may take. The key's next event follows
+    /// once that is settled, so a retry holds back only its key. Events without a key are unordered. The group may
+    /// have a filter, as a filtered one does.
+    Ordered,
 }
 
 /// The source of the key for sticky distribution.
@@ -241,7 +245,7 @@ impl Filter for DropGuard<dyn Filter> {
     }
 }
 
-/// Which ready event a member of a load-balanced group receives next.
+/// Which ready event a member of a load-balanced or ordered group receives next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DeliveryOrder {
     /// The oldest one.
@@ -249,7 +253,7 @@ pub enum DeliveryOrder {
     Oldest,
     /// The oldest one, except that delayed retries wait until no other event is ready.
     RetriesLast,
-    /// The newest one that has not been delivered yet.
+    /// The newest one that has not been delivered yet. In an ordered group, this is the same as `RetriesLast`.
     Newest,
 }
 
@@ -259,10 +263,11 @@ pub struct Member {
     /// The group.
     pub group: Name,
     /// The name shown to operators and used for sticky distribution. A member that reconnects under the same
-    /// name gets its keys back. Defaults to the connection and consumer ids.
+    /// name gets its keys back, and one that pulls keeps them for `limits::MEMBER_AWAY_MS` between pulls. Defaults
+    /// to the connection and consumer ids.
     pub name: Option<Name>,
-    /// The filter of a filtered group, which all its members share. `None` accepts every event. In other groups, it
-    /// only selects the events that are dead-lettered at the topic's age limit.
+    /// The filter of a filtered or ordered group, which all its members share. `None` accepts every event. In other
+    /// groups, it only selects the events that are dead-lettered at the topic's age limit.
     pub filter: Option<Arc<dyn Filter>>,
     /// The order of the member's events. Only members on the shard's own node can choose it.
     pub order: DeliveryOrder,
@@ -312,8 +317,11 @@ pub struct GroupInfo {
     /// The number of failed events that are waiting for a retry.
     pub waiting: u64,
     /// Whether new deliveries are paused because an unsettled event is `limits::GROUP_GAP_MAX` offsets behind
-    /// the next one to deliver.
+    /// the next one to deliver. An ordered group pauses at `limits::GROUP_WAITING_MAX` or `limits::GROUP_KEYS_MAX`
+    /// instead, and earlier while the message index is full.
     pub paused: bool,
+    /// The blocked keys of an ordered group. A mirror does not learn them.
+    pub blocked: BlockedKeys,
     /// Counts of events that left the group without an ack.
     pub counts: GroupCounts,
     /// The members, oldest first.
@@ -337,6 +345,32 @@ pub struct GroupCounts {
     pub dropped_nested: u64,
     /// Events whose body could not be read.
     pub damaged: u64,
+}
+
+/// The keys of an ordered group whose oldest event has failed, or was refused as undeliverable.
+///
+/// The group reads its events only for members, so after a restart it learns of these keys once it has a member.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct BlockedKeys {
+    /// The number of blocked keys.
+    pub count: u64,
+    /// Up to `limits::BLOCKED_KEYS_LISTED_MAX` of them, by the offset of the event that blocks them.
+    pub oldest: Vec<BlockedKey>,
+}
+
+/// A key whose later events wait for one that has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BlockedKey {
+    /// The first 128 bytes of the `partitionkey`.
+    pub key: String,
+    /// The event that blocks the key.
+    pub offset: Offset,
+    /// The number of later events of the key that the group has read so far.
+    pub waiting: u64,
+    /// The event's failed deliveries.
+    pub attempts: u32,
+    /// The time of its next attempt in Unix milliseconds, or `None` if it is ready or in progress.
+    pub next_attempt_ms: Option<u64>,
 }
 
 /// A member of a group.

@@ -22,8 +22,8 @@ use crate::types::event::ConnectionEvent;
 use crate::types::external::ExternalPosition;
 use crate::types::feed_event::FeedEvent;
 use crate::types::group::{
-    Distribution, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
-    MemberInfo, MemberState, Presence, Retry,
+    BlockedKeys, Distribution, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery,
+    KeySource, MemberInfo, MemberState, Presence, Retry,
 };
 use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, RequestId, Seq, Token, TopicId};
 use crate::types::job_report::JobReport;
@@ -161,7 +161,10 @@ structs! {
     Settle { lease, outcome, answer; report: None, details: None }
     GroupSpec { topic, name, start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms }
     Retry { attempts_max, base_ms, max_ms, jitter_percent }
-    GroupInfo { spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members; filter: None }
+    GroupInfo {
+        spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members;
+        filter: None, blocked: BlockedKeys::default()
+    }
     GroupCounts { lost, skipped, expired, dead_lettered, dropped, dropped_nested, damaged }
     MemberInfo { group, name, connection, consumer, label, user, since_ms, unacked, assigned, state }
     HistoryQuery { topic, from, before, until_ms, max }
@@ -206,7 +209,7 @@ enums! {
     Position { 0 Queue(seq), 1 Topic(topic, offset) }
     CancelReason { 0 QueueDeleted, 1 Interrupted }
     GroupStart { 0 Earliest, 1 Latest, 2 Offset(offset), 3 Time(time_ms) }
-    Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered }
+    Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered, 3 Ordered }
     KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
     MemberState { 0 Healthy, 1 Slow }
 }

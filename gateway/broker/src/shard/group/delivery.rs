@@ -5,7 +5,8 @@
 //! | Stored in | State |
 //! |---|---|
 //! | `cursor` | not delivered since startup or the last seek |
-//! | `requeued` | ready again |
+//! | `keys` | waiting for an earlier event of its key, in an ordered group |
+//! | `requeued` | ready again, or the next event of its key |
 //! | `retries` | waiting for its next attempt |
 //! | `due` | ready again after a delay |
 //! | `members` | assigned to a member, waiting for credit |
@@ -16,13 +17,17 @@
 //! Offsets in `retries` and `dead_letters` are *withheld*. The group's queue counts them as not ready, so the
 //! methods that add or remove them report the change.
 //!
+//! After a restart, the cursor of an ordered group also passes the offsets in `retries` and `due`, to learn their keys.
+//!
 //! A refused event is *parked* until a member can take it. A group's *floor* is its lowest unsettled offset.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use framegate_frame::Frame;
 
 use super::cursor::Cursor;
+use super::keys::Keys;
 use super::members::Members;
 use super::refusals::Refusals;
 use super::retry::RetryQueue;
@@ -34,8 +39,9 @@ use crate::shard::context::Context;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::log::ShardLog;
 use crate::shard::queue::Recipient;
+use crate::shard::timers::Timer;
 use crate::state::GroupState;
-use crate::types::group::{DeliveryOrder, Distribution, Member};
+use crate::types::group::{BlockedKeys, DeliveryOrder, Distribution, Member};
 use crate::types::ids::Offset;
 use crate::types::ids::QueueId;
 use crate::types::message::{DeathReason, Envelope};
@@ -60,6 +66,8 @@ pub(crate) struct Group {
     id: QueueId,
     is_load_balanced: bool,
     cursor: Cursor,
+    /// Only an ordered group has keys.
+    keys: Option<Box<Keys>>,
     requeued: BTreeSet<u64>,
     retries: RetryQueue,
     due: BTreeSet<u64>,
@@ -80,7 +88,11 @@ impl Group {
     pub(super) fn new(stored: &GroupState) -> Self {
         Self {
             id: stored.id,
-            is_load_balanced: stored.spec.distribution == Distribution::LoadBalance,
+            is_load_balanced: matches!(
+                stored.spec.distribution,
+                Distribution::LoadBalance | Distribution::Ordered
+            ),
+            keys: (stored.spec.distribution == Distribution::Ordered).then(Box::default),
             cursor: Cursor::at(stored.floor()),
             redelivered_below: stored.delivered_below,
             reported_lost: stored.counts.lost,
@@ -93,12 +105,19 @@ impl Group {
         self.is_load_balanced
     }
 
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.keys.is_some()
+    }
+
     pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
     /// Adds a member and rebalances the assigned events. Returns false if it was already a member.
     pub(crate) fn join(&mut self, key: ConsumerKey, recipient: Recipient, member: Member, now: Now) -> bool {
+        for away in self.members.find_away(key, member.name.as_ref()) {
+            self.leave(away);
+        }
         if member.order != DeliveryOrder::Oldest {
             self.orders.insert(key, member.order);
         }
@@ -115,6 +134,24 @@ impl Group {
         let Some(member) = self.members.remove(key) else { return };
         self.orders.remove(&key);
         self.requeued.extend(member.assigned);
+    }
+
+    /// Follows a member's last pull. A named member of a sticky group stays, so that its keys do not move between pulls.
+    pub(crate) fn end_pull(&mut self, key: ConsumerKey, stored: &GroupState, now: Now) {
+        let is_sticky = matches!(stored.spec.distribution, Distribution::Sticky(_));
+        if !(is_sticky && self.members.mark_away(key, now, &mut self.requeued)) {
+            self.leave(key);
+        }
+    }
+
+    /// Removes the members that have not pulled again in time, and sets a timer for the next one.
+    pub(crate) fn expire_members(&mut self, consumers: &Consumers, ctx: &mut Context) {
+        while let Some(key) = self.members.next_expired(consumers, ctx.now) {
+            self.leave(key);
+        }
+        if let Some(deadline_ms) = self.members.next_timer(ctx.now) {
+            ctx.timers.add(deadline_ms, Timer::Dispatch(self.id));
+        }
     }
 
     /// Records that a member is out of credit. It is reported as slow if that lasts.
@@ -141,8 +178,67 @@ impl Group {
 
     /// Whether a new event is durable, and not too far ahead of the group's oldest unsettled event.
     fn admits(&self, offset: u64, view: GroupView<'_>, log: &ShardLog) -> bool {
-        offset < self.refusals.floor(view.group) + GROUP_GAP_MAX
-            && view.topic.entries.get(offset).is_some_and(|entry| entry.lsn <= log.durable_lsn().0)
+        offset < self.refusals.floor(view.group) + GROUP_GAP_MAX && view.is_durable(offset, log)
+    }
+
+    /// Whether an ordered group has no event that a member prefers to a new one.
+    pub(crate) fn needs_new_event(&self, key: ConsumerKey, consumers: &Consumers) -> bool {
+        self.requeued.is_empty()
+            && (self.orders.contains_key(&key)
+                || (self.first_due().is_none() && self.next_parked(key, consumers).is_none()))
+    }
+
+    /// Returns the oldest new event of an ordered group, if it is durable and the group has room for it.
+    pub(crate) fn next_new(&self, view: GroupView<'_>, log: &ShardLog, is_index_full: bool) -> Option<u64> {
+        let offset = self.cursor.oldest(view.group);
+        (view.is_durable(offset, log) && !self.is_paused(view.group, is_index_full)).then_some(offset)
+    }
+
+    /// Takes the offset that `next_new` returned. Returns how many unsettled events of its key precede it.
+    pub(crate) fn add_to_key(&mut self, offset: u64, key: Option<&str>, stored: &GroupState) -> usize {
+        let Some(keys) = &mut self.keys else { return 0 };
+        self.cursor.advance_to(offset + 1);
+        let preceding = keys.push(offset, key);
+        if stored.attempts(offset) > 0 {
+            keys.mark_blocked(offset);
+        }
+        // `restore_retries` has scheduled an event that has a retry time.
+        if preceding == 0 && stored.retry_due_ms(offset) == 0 {
+            self.requeued.insert(offset);
+        }
+        preceding
+    }
+
+    /// Makes the next event ready for each key whose current event is in `settled`.
+    pub(crate) fn release_keys(&mut self, settled: Range<u64>, stored: &GroupState) {
+        if let Some(keys) = &mut self.keys {
+            keys.release(settled, stored, &mut self.requeued);
+        }
+    }
+
+    /// Lists the key of an event that has failed as blocked.
+    pub(crate) fn block_key(&mut self, offset: u64) {
+        if let Some(keys) = &mut self.keys {
+            keys.mark_blocked(offset);
+        }
+    }
+
+    pub(crate) fn blocked_keys(&self, stored: &GroupState, now: Now) -> BlockedKeys {
+        self.keys.as_ref().map(|keys| keys.describe_blocked(stored, now.wall_ms)).unwrap_or_default()
+    }
+
+    pub(super) fn key_bytes(&self) -> u64 {
+        self.keys.as_ref().map_or(0, |keys| keys.memory_bytes())
+    }
+
+    /// Returns the lowest due offset whose key is known.
+    fn first_due(&self) -> Option<u64> {
+        self.due.first().copied().filter(|offset| *offset < self.cursor.position())
+    }
+
+    /// Returns the lowest parked offset that a member has not refused.
+    fn next_parked(&self, key: ConsumerKey, consumers: &Consumers) -> Option<u64> {
+        if self.refusals.is_empty() { None } else { self.refusals.next_for(consumers.recipient(key)) }
     }
 
     /// Removes the offset that `next_ready` returned from the ready events. Returns whether delivery
@@ -194,6 +290,10 @@ impl Group {
         }
         let view = GroupView::new(log.logged(), self.id)?;
         let ready = match self.orders.get(&key) {
+            None if self.is_ordered() => {
+                self.requeued.first().copied().into_iter().chain(self.first_due()).min()
+            }
+            Some(_) if self.is_ordered() => self.requeued.first().copied().or_else(|| self.first_due()),
             None | Some(DeliveryOrder::Oldest) => self.next_ready(log),
             Some(DeliveryOrder::RetriesLast) => self
                 .requeued
@@ -203,10 +303,7 @@ impl Group {
                 .or_else(|| self.due.first().copied()),
             Some(DeliveryOrder::Newest) => return self.cursor.newest(view, log.durable_lsn().0),
         };
-        if self.refusals.is_empty() {
-            return ready;
-        }
-        ready.into_iter().chain(self.refusals.next_for(consumers.recipient(key))).min()
+        ready.into_iter().chain(self.next_parked(key, consumers)).min()
     }
 
     /// Whether `next_for` returns the same offset for every member.
@@ -220,7 +317,7 @@ impl Group {
         if !self.is_load_balanced {
             self.members.unassign(key, offset);
             false
-        } else if self.orders.get(&key) == Some(&DeliveryOrder::Newest) {
+        } else if self.orders.get(&key) == Some(&DeliveryOrder::Newest) && !self.is_ordered() {
             self.cursor.skip(offset, offset + 1);
             false
         } else {
@@ -239,6 +336,7 @@ impl Group {
     /// Like `requeue`, but the event is not offered to `recipient` again.
     pub(crate) fn refuse(&mut self, offset: u64, recipient: Recipient) {
         self.refusals.insert(offset, recipient);
+        self.block_key(offset);
         self.requeue(offset);
     }
 
@@ -270,8 +368,10 @@ impl Group {
     /// Schedules the stored retries. Returns how many are withheld.
     pub(crate) fn restore_retries(&mut self, stored: &GroupState, ctx: &mut Context) -> u64 {
         for (offset, retry) in stored.failed().filter(|(_, retry)| retry.due_ms != 0) {
-            // Including the settled offsets that follow joins the skipped ones into few ranges.
-            self.cursor.skip(offset, stored.next_unsettled(offset + 1));
+            if !self.is_ordered() {
+                // Including the settled offsets that follow joins the skipped ones into few ranges.
+                self.cursor.skip(offset, stored.next_unsettled(offset + 1));
+            }
             if retry.due_ms > ctx.now.wall_ms {
                 self.retry_at(offset, retry.due_ms, ctx);
             } else {
@@ -285,7 +385,6 @@ impl Group {
     pub(crate) fn retry_at(&mut self, offset: u64, due_ms: u64, ctx: &mut Context) -> bool {
         let deadline_ms = ctx.now.mono_ms.saturating_add(due_ms.saturating_sub(ctx.now.wall_ms));
         let is_new = self.retries.insert(offset, deadline_ms);
-        self.cursor.skip(offset, offset + 1);
         self.retries.arm_timer(self.id, &mut ctx.timers);
         is_new
     }
@@ -356,6 +455,7 @@ impl Group {
     pub(crate) fn seek(&mut self, floor: u64) {
         self.redelivered_below = self.delivery_mark();
         self.refusals = Refusals::default();
+        self.keys = self.is_ordered().then(Box::default);
         self.discard_below(u64::MAX);
         self.cursor = Cursor::at(floor);
     }
@@ -375,15 +475,19 @@ impl Group {
         offset < self.redelivered_below
     }
 
-    /// Whether new events are held back because an event far behind the cursor is still unsettled.
-    pub(crate) fn is_paused(&self, stored: &GroupState) -> bool {
-        self.cursor.oldest(stored) >= self.refusals.floor(stored) + GROUP_GAP_MAX
+    /// Whether new events are held back because an event far behind the cursor is still unsettled, or because an
+    /// ordered group has no room for them.
+    pub(crate) fn is_paused(&self, stored: &GroupState, is_index_full: bool) -> bool {
+        match &self.keys {
+            Some(keys) => keys.is_full(is_index_full),
+            None => self.cursor.oldest(stored) >= self.refusals.floor(stored) + GROUP_GAP_MAX,
+        }
     }
 
     /// Whether a new event will be delivered soon enough to keep its frame in memory.
     pub(crate) fn should_cache(&self, offset: u64) -> bool {
         (!self.members.is_empty() && offset < self.cursor.position().saturating_add(READ_AHEAD_MAX))
-            || self.orders.values().any(|order| *order == DeliveryOrder::Newest)
+            || (!self.is_ordered() && self.orders.values().any(|order| *order == DeliveryOrder::Newest))
     }
 
     /// Returns the offsets whose bodies are needed next, most urgent first. Each member's first event comes
@@ -398,7 +502,8 @@ impl Group {
         let demanded = blocked_on.filter(|offset| {
             self.is_load_balanced && (!self.orders.is_empty() || self.refusals.recipients(*offset).is_some())
         });
-        let first = self.cursor.oldest(stored);
+        // In an ordered group, the events that follow a missing one have usually left the cache too.
+        let first = blocked_on.filter(|_| self.is_ordered()).unwrap_or_else(|| self.cursor.oldest(stored));
         let undelivered =
             std::iter::successors(Some(first), |offset| Some(stored.next_unsettled(offset + 1)));
         // A member that demands a new event takes all new ones before it retries any.
@@ -429,6 +534,7 @@ impl Group {
         offsets.extend(self.retries.checked_offsets().chain(self.refusals.parked()));
         offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()));
         offsets.extend(&self.due);
+        offsets.extend(self.keys.iter().flat_map(|keys| keys.checked_waiting(stored)));
         assert!(
             offsets.iter().all(|offset| stored.is_unsettled(*offset)),
             "group {id} tracks a settled offset"

@@ -2,6 +2,8 @@
 //!
 //! Sticky and filtered groups assign each event to a member before that member has credit for it.
 //! Load-balanced groups assign nothing: the next member with credit takes the next event.
+//!
+//! A named member of a sticky group is *away* between its pulls. It is still assigned the events of its keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use framegate_frame::Frame;
 
 use super::sticky;
 use crate::clock::Now;
-use crate::limits::{GROUP_ASSIGNED_MAX, SLOW_MEMBER_MS};
+use crate::limits::{GROUP_ASSIGNED_MAX, MEMBER_AWAY_MS, MEMBERS_AWAY_MAX, SLOW_MEMBER_MS};
 use crate::shard::consumer::Consumers;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::outbox::Outboxes;
@@ -27,6 +29,8 @@ pub(super) struct Membership {
     joined_ms: u64,
     /// The monotonic time since which the member has been out of credit.
     blocked_since_ms: Option<u64>,
+    /// The monotonic time at which a member that is away leaves.
+    away_until_ms: Option<u64>,
     pub(super) assigned: BTreeSet<u64>,
     /// The value of `Members::assignments` when this member was last selected.
     last_assignment: u64,
@@ -48,6 +52,10 @@ pub(crate) struct Members {
     assignments: u64,
     /// The number of offsets that are currently assigned.
     backlog: usize,
+    /// The members that are away, by `away_until_ms`.
+    away: BTreeSet<(u64, ConsumerKey)>,
+    /// The deadline of the last timer that was set for them.
+    timer_ms: u64,
 }
 
 impl Members {
@@ -61,6 +69,7 @@ impl Members {
             filter: member.filter,
             joined_ms: now.wall_ms,
             blocked_since_ms: None,
+            away_until_ms: None,
             assigned: BTreeSet::new(),
             last_assignment: self.assignments,
         };
@@ -71,7 +80,68 @@ impl Members {
     pub(super) fn remove(&mut self, key: ConsumerKey) -> Option<Membership> {
         let member = self.by_key.remove(&key)?;
         self.backlog -= member.assigned.len();
+        if let Some(until_ms) = member.away_until_ms {
+            self.away.remove(&(until_ms, key));
+        }
         Some(member)
+    }
+
+    /// Keeps a member until its next pull, and moves its assigned offsets into `ready`, because some may have no key.
+    /// Returns false if it has no name, or if another member has the same one and so takes its keys.
+    pub(super) fn mark_away(&mut self, key: ConsumerKey, now: Now, ready: &mut BTreeSet<u64>) -> bool {
+        let Some(name) = self.by_key.get(&key).and_then(|member| member.name.as_ref()) else { return false };
+        if self.by_key.iter().any(|(other, member)| *other != key && member.name.as_ref() == Some(name)) {
+            return false;
+        }
+        if let Some(member) = self.by_key.get_mut(&key) {
+            self.backlog -= member.assigned.len();
+            ready.extend(std::mem::take(&mut member.assigned));
+        }
+        self.renew(key, now);
+        true
+    }
+
+    fn renew(&mut self, key: ConsumerKey, now: Now) {
+        let Some(member) = self.by_key.get_mut(&key) else { return };
+        let until_ms = now.mono_ms + MEMBER_AWAY_MS;
+        if let Some(previous_ms) = member.away_until_ms.replace(until_ms) {
+            self.away.remove(&(previous_ms, key));
+        }
+        self.away.insert((until_ms, key));
+    }
+
+    /// Returns the members that are away and that a joining one replaces, because it has their consumer or their name.
+    pub(super) fn find_away(&self, key: ConsumerKey, name: Option<&Name>) -> Vec<ConsumerKey> {
+        let has_name =
+            |away: &ConsumerKey| self.by_key.get(away).is_some_and(|member| member.name.as_ref() == name);
+        self.away
+            .iter()
+            .map(|(_, away)| away)
+            .filter(|away| **away == key || has_name(away))
+            .copied()
+            .collect()
+    }
+
+    /// Returns a member that has been away for too long. One that still holds leases is at work, and gets more time.
+    pub(super) fn next_expired(&mut self, consumers: &Consumers, now: Now) -> Option<ConsumerKey> {
+        loop {
+            let (until_ms, key) = *self.away.first()?;
+            if self.away.len() > MEMBERS_AWAY_MAX {
+                return Some(key);
+            } else if until_ms > now.mono_ms {
+                return None;
+            } else if consumers.lease_count(key) == 0 {
+                return Some(key);
+            }
+            self.renew(key, now);
+        }
+    }
+
+    /// Returns when the next member expires, unless a timer is pending. A pending timer is never later.
+    pub(super) fn next_timer(&mut self, now: Now) -> Option<u64> {
+        let (until_ms, _) = self.away.first().filter(|_| self.timer_ms <= now.mono_ms)?;
+        self.timer_ms = *until_ms;
+        Some(*until_ms)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -88,7 +158,7 @@ impl Members {
     }
 
     /// Selects the member for an event, or `None` if no eligible member matches. Without a sticky key, the
-    /// least loaded member wins.
+    /// least loaded member that is not away wins.
     pub(super) fn select(
         &self,
         distribution: &Distribution,
@@ -111,7 +181,8 @@ impl Members {
         candidates
             .filter(|(_, member)| accepts(member))
             .min_by_key(|(key, member)| {
-                (consumers.lease_count(*key) + member.assigned.len(), member.last_assignment)
+                let load = consumers.lease_count(*key) + member.assigned.len();
+                (member.away_until_ms.is_some(), load, member.last_assignment)
             })
             .map(|(key, _)| key)
     }

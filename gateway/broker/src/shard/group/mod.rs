@@ -5,6 +5,7 @@
 
 mod cursor;
 mod delivery;
+mod keys;
 mod members;
 mod refusals;
 mod retry;
@@ -33,7 +34,7 @@ pub(crate) struct Groups {
     dead_letter_topics: BTreeMap<(Name, Name), usize>,
     /// Topics whose groups are dispatched once the log is durable up to the LSN.
     awaiting_durable: VecDeque<(Lsn, TopicId)>,
-    /// The filter of each filtered group that has had a member. An empty text accepts every event.
+    /// The filter of each filtered or ordered group that has had a member. An empty text accepts every event.
     filters: BTreeMap<QueueId, String>,
     filter_bytes: u64,
 }
@@ -75,7 +76,7 @@ impl Groups {
         self.by_id.get_mut(&id)
     }
 
-    /// Returns the filter of a filtered group, or `None` until its first member has set it.
+    /// Returns the filter of a filtered or ordered group, or `None` until its first member has set it.
     pub(crate) fn filter(&self, id: QueueId) -> Option<&str> {
         self.filters.get(&id).map(String::as_str)
     }
@@ -88,6 +89,11 @@ impl Groups {
     /// Returns the size of all groups' filters.
     pub(crate) fn filter_bytes(&self) -> u64 {
         self.filter_bytes
+    }
+
+    /// Returns the memory of the keys of all ordered groups.
+    pub(crate) fn key_bytes(&self) -> u64 {
+        self.by_id.values().map(Group::key_bytes).sum()
     }
 
     /// Returns the lowest offset of a topic that one of its groups has not settled, or `u64::MAX` without groups.

@@ -1,6 +1,7 @@
 //! Read-only queries on the durable state of a group and its topic.
 
 use crate::clock::Now;
+use crate::shard::log::ShardLog;
 use crate::state::{GroupState, State, TopicState};
 use crate::types::ids::{Offset, QueueId};
 
@@ -15,6 +16,11 @@ impl<'a> GroupView<'a> {
     pub(crate) fn new(state: &'a State, id: QueueId) -> Option<Self> {
         let group = state.group(id)?;
         Some(Self { group, topic: state.topic(group.topic)? })
+    }
+
+    /// Whether the topic has an event at `offset`, and a crash cannot undo it.
+    pub(super) fn is_durable(self, offset: u64, log: &ShardLog) -> bool {
+        self.topic.entries.get(offset).is_some_and(|entry| entry.lsn <= log.durable_lsn().0)
     }
 
     /// Whether an event has outlived its own TTL or the group's.

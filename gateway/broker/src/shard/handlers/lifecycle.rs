@@ -176,7 +176,7 @@ pub(super) fn count_pulled(
 pub(super) fn end_pull(shard: &mut Shard, queue: QueueId, key: ConsumerKey) {
     match shard.log.kind(queue) {
         Plain | Job | Session => {}
-        Group => group::leave(shard, queue, key.0, key.1),
+        Group => group::end_pull(shard, queue, key),
     }
 }
 

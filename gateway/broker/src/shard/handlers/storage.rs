@@ -146,7 +146,9 @@ pub(super) fn check_resources(shard: &mut Shard, free_bytes: Option<u64>) {
     let definitions = memory::definition_bytes(shard);
     shared.definition_bytes.store(definitions, Ordering::Relaxed);
     // Stored definitions can exceed their limit, and must not block publishers for good.
-    let other_bytes = definitions.min(shared.limits.definition_bytes_max()) + shard.queues.skipped_bytes();
+    let other_bytes = definitions.min(shared.limits.definition_bytes_max())
+        + shard.queues.skipped_bytes()
+        + shard.groups.key_bytes();
     let change = shard.flow_control.check_index(&shard.log, other_bytes, shared);
     announce(shard, change);
     if shard.flow_control.needs_disk_space() {

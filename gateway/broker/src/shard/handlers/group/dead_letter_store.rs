@@ -15,7 +15,7 @@ use crate::topology::Targets;
 use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
-use crate::types::group::{GroupSpec, GroupStart};
+use crate::types::group::{Distribution, GroupSpec, GroupStart};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::{DeathReason, Envelope, Origin};
 use crate::types::name::Name;
@@ -92,7 +92,12 @@ fn find_or_create(
     let name = topic.name.clone();
     let id = topic::find_or_create_for_dead_letter(shard, vhost, topic)?;
     if find(shard, vhost, &name, &group.name).is_err() {
-        let spec = GroupSpec { topic: name, start: GroupStart::Earliest, dead_letter_topic: None, ..group };
+        let mut spec =
+            GroupSpec { topic: name, start: GroupStart::Earliest, dead_letter_topic: None, ..group };
+        // Dead letters are read in pages, whatever their keys.
+        if spec.distribution == Distribution::Ordered {
+            spec.distribution = Distribution::LoadBalance;
+        }
         insert(shard, vhost, id, spec)?;
     }
     Ok(id)

@@ -2,12 +2,13 @@
 //!
 //! Events that expire or do not match the group's filter are settled without a delivery, with one record per batch.
 //!
-//! In a load-balanced group, any member takes the next event. Other groups first *assign* each event to a
+//! In a load-balanced or ordered group, any member takes the next event. Other groups first *assign* each event to a
 //! member, by key or by load. An event that a member refused, because its protocol cannot carry it, is
 //! *parked* until another member can take it.
 
 use super::bodies::load_bodies;
 use super::dead_letters::flush_dead_letters;
+use super::ordering::{read_keys, release_keys};
 use super::settlement::settle;
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
@@ -28,6 +29,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
         return;
     };
     group.advance_past_failures(stored);
+    group.expire_members(&shard.consumers, &mut shard.ctx);
     let is_load_balanced = group.is_load_balanced();
     let share_next = group.members_share_next();
     if !is_load_balanced {
@@ -37,6 +39,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
     let mut unserved = Vec::new();
     let mut expired = Vec::new();
     let mut is_drained = false;
+    let mut budget = WORK_BATCH_MAX;
     for _ in 0..WORK_BATCH_MAX {
         // If all members would receive the same event next, and one cannot be served, none can.
         let entry = if share_next && !unserved.is_empty() { None } else { shard.consumers.pop_waiter(id) };
@@ -45,7 +48,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
             break;
         };
         let Some(key) = shard.consumers.key_of(entry.waiter) else { continue };
-        let Some(offset) = next_offset(shard, id, key) else {
+        let Some(offset) = next_offset(shard, id, key, &mut budget) else {
             unserved.push(entry);
             continue;
         };
@@ -53,7 +56,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
             continue;
         }
         if is_expired(shard, id, offset) {
-            take_offset(shard, id, key, offset);
+            take_expired(shard, id, key, offset);
             expired.push(Seq(offset));
             shard.consumers.push_front(id, entry);
         } else if !memory::admit_delivery(shard, id, offset) {
@@ -62,7 +65,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
             unserved.push(entry);
             load_bodies(shard, id, Some(offset));
         } else if let Waiter::Pull(pull_id) = entry.waiter {
-            serve_pull(shard, id, pull_id);
+            serve_pull(shard, id, pull_id, &mut budget);
         } else {
             if let Some(delivery) = deliver(shard, id, offset, key, None) {
                 shard.outboxes.push(key.0, Effect::Delivery(delivery));
@@ -131,7 +134,7 @@ fn can_receive(shard: &mut Shard, id: QueueId, waiter: Waiter) -> bool {
 }
 
 /// Replies to a pull with cached events, up to the requested count.
-fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
+fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId, budget: &mut usize) {
     let Some(Pull { to, key, max, mode, .. }) =
         shard.consumers.take_pull(pull_id).invariant("a served pull is waiting")
     else {
@@ -140,13 +143,13 @@ fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
     let mut messages = Vec::new();
     let mut expired = Vec::new();
     while messages.len() < max
-        && let Some(offset) = next_offset(shard, id, key)
+        && let Some(offset) = next_offset(shard, id, key, budget)
     {
         if is_expired(shard, id, offset) {
             if expired.len() >= WORK_BATCH_MAX {
                 break;
             }
-            take_offset(shard, id, key, offset);
+            take_expired(shard, id, key, offset);
             expired.push(Seq(offset));
         } else if !messages.is_empty() && !memory::admit_delivery(shard, id, offset) {
             break;
@@ -195,9 +198,20 @@ fn deliver(
     Some(delivery)
 }
 
-/// Returns the offset of the next event for a member.
-fn next_offset(shard: &Shard, id: QueueId, key: ConsumerKey) -> Option<u64> {
-    shard.groups.get(id)?.next_for(key, &shard.log, &shard.consumers)
+/// Returns the offset of the next event for a member. An ordered group passes up to `budget` events to find it.
+fn next_offset(shard: &mut Shard, id: QueueId, key: ConsumerKey, budget: &mut usize) -> Option<u64> {
+    let mut group = shard.groups.get(id)?;
+    if group.is_ordered() && group.needs_new_event(key, &shard.consumers) {
+        read_keys(shard, id, key, budget);
+        group = shard.groups.get(id)?;
+    }
+    group.next_for(key, &shard.log, &shard.consumers)
+}
+
+/// Like `take_offset`, for an event that the caller settles with its batch. The next event of its key need not wait.
+fn take_expired(shard: &mut Shard, id: QueueId, key: ConsumerKey, offset: u64) {
+    take_offset(shard, id, key, offset);
+    release_keys(shard, id, &SeqSet::one(Seq(offset)));
 }
 
 /// Removes the offset that `next_offset` returned from the ready events.

@@ -1,4 +1,4 @@
-//! The filter of a filtered group, which its first member sets and every later member must share.
+//! The filter of a filtered or ordered group, which its first member sets and every later member must share.
 //!
 //! The group skips the events that its filter rejects. Members with different filters would skip the events of
 //! whichever is absent.
@@ -47,7 +47,7 @@ fn key(group: &GroupState) -> ScopedKey {
 }
 
 fn is_filtered(group: &&GroupState) -> bool {
-    group.spec.distribution == Distribution::Filtered
+    matches!(group.spec.distribution, Distribution::Filtered | Distribution::Ordered)
 }
 
 /// Refuses a member whose filter is not its group's. A group that has none yet takes the member's.

@@ -73,6 +73,14 @@ pub(crate) fn forget_recipient(shard: &mut Shard, id: QueueId, recipient: Recipi
     }
 }
 
+/// Follows a member's last pull, and schedules dispatch.
+pub(crate) fn end_pull(shard: &mut Shard, id: QueueId, key: ConsumerKey) {
+    if let (Some(stored), Some(group)) = (shard.log.logged().group(id), shard.groups.get_mut(id)) {
+        group.end_pull(key, stored, shard.ctx.now);
+        shard.queues.mark_dirty(id);
+    }
+}
+
 /// Removes a member and schedules dispatch. Does nothing if `id` is an ordinary queue.
 pub(crate) fn leave(shard: &mut Shard, id: QueueId, connection: ConnectionId, consumer: ConsumerId) {
     if let Some(group) = shard.groups.get_mut(id) {

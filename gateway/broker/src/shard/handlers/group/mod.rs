@@ -7,6 +7,7 @@ mod definition;
 mod delivery;
 mod filter;
 mod members;
+mod ordering;
 mod pattern;
 mod query;
 mod settlement;
@@ -17,7 +18,7 @@ pub(crate) use dead_letter_store::{find_stored_copies, store_of};
 pub(crate) use dead_letters::{dead_letter, dead_letter_expired};
 pub(crate) use definition::{declare, delete, on_topic_deleted, recover, replay, seek};
 pub(crate) use delivery::{dispatch, write_delivery_mark};
-pub(crate) use members::{consume, fetch, forget_recipient, join, leave};
+pub(crate) use members::{consume, end_pull, fetch, forget_recipient, join, leave};
 pub(crate) use pattern::{backlogs_of, missed_backlogs, source_of};
 #[cfg(test)]
 pub(crate) use query::check_invariants;

@@ -1,6 +1,7 @@
 //! Read-only queries on consumer groups and their members.
 
 use super::definition::find;
+use super::ordering::is_index_full;
 use super::pattern::source_of;
 use crate::shard::handlers::{Shard, not_found, topic};
 use crate::state::GroupState;
@@ -56,7 +57,8 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
         lag: shard.log.message_count(id),
         unacked: shard.queues.get(id)?.leased(),
         waiting: group.retry_count(),
-        paused: group.is_paused(stored),
+        paused: group.is_paused(stored, is_index_full(shard)),
+        blocked: group.blocked_keys(stored, shard.ctx.now),
         counts: stored.counts,
         members: member_infos(shard, id),
     })

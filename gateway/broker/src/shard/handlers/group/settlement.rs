@@ -1,6 +1,7 @@
 //! Settles a group's events, or schedules their redelivery.
 
 use super::dead_letters::dead_letter;
+use super::ordering::release_keys;
 use crate::invariant::Invariant as _;
 use crate::metrics::Metrics;
 use crate::record::{Record, SeqSet, Settled};
@@ -37,6 +38,7 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
     trace::on_group_settled(shard, id, &offsets, outcome);
     problems::on_group_settled(shard, id, &offsets, outcome);
     shard.log.append(Record::SettleGroup { id, outcome, offsets });
+    release_keys(shard, id, seqs);
     // Settling the oldest event may resume a group that was paused at `GROUP_GAP_MAX`.
     shard.queues.mark_dirty(id);
 }
@@ -61,6 +63,7 @@ pub(crate) fn retry(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay: RetryD
         } else {
             queue.withhold(group.retry_at(offset, due_ms, &mut shard.ctx).into());
         }
+        group.block_key(offset);
         failed.push((offset, due_ms));
     }
     if !failed.is_empty() {

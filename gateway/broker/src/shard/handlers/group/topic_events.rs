@@ -3,6 +3,7 @@
 use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
+use super::ordering::release_keys;
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::shard::handlers::{Shard, problems};
@@ -47,6 +48,7 @@ pub(crate) fn on_retention(shard: &mut Shard, topic: TopicId) {
             continue;
         };
         queue.end_withholding(group.discard_below(stored.floor()));
+        group.release_keys(0..stored.floor(), stored);
         shard.bodies.remove_below(id, stored.floor());
         shard.traces.discard_below(id, stored.floor(), "retention", &shard.ctx);
         let lost = group.take_unreported_losses(stored);
@@ -74,6 +76,7 @@ pub(crate) fn on_removal(shard: &mut Shard, topic: TopicId, offsets: &SeqSet) {
             queue.forget_message(offset);
             shard.bodies.remove(id, Seq(offset));
         }
+        release_keys(shard, id, offsets);
         shard.traces.remove(id, offsets, Some(RemovalReason::Deleted.as_str()), &shard.ctx);
         shard.queues.mark_dirty(id);
     }

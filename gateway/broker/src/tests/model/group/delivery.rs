@@ -202,7 +202,7 @@ impl Model {
                 && !self.has_refused(group, member_key, *other)
         };
         match &group.spec.distribution {
-            Distribution::LoadBalance => {
+            Distribution::LoadBalance | Distribution::Ordered => {
                 if let Some(first) = (group.floor..offset).find(is_ready) {
                     return Err(format!("event {offset} was delivered before {first}"));
                 }
