@@ -37,6 +37,8 @@ pub(crate) fn new_job(id: Option<&str>, delay_ms: u64) -> NewJob {
         options: job_options(),
         dependencies: Default::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     }
 }
 

@@ -32,7 +32,7 @@ const SHARD: Layers<'_> = &[
 const PLUGIN_API: Layers<'_> = &[
     "close_code", "counter", "group", "nearest", "task", "remote", "text", "time", "json", "msgpack", "store",
     "codec connections driver http metadata payload plugin session sharding",
-    "owner", "dedup", "adaptor", "state", "util", "webhook", "simple", "import", "internal", "prelude", "testing", "compliance",
+    "owner", "dedup", "jobs", "adaptor", "state", "util", "webhook", "simple", "import", "internal", "prelude", "testing", "compliance",
 ];
 
 #[rustfmt::skip]

@@ -21,6 +21,7 @@ pub use crate::http::sse::event_source::{
 };
 pub use crate::http::sse::response::AcksOnWrite;
 pub use crate::http::websocket::websocket_router;
+pub use crate::jobs::{JOB_STATES, job_frame, state_name};
 pub use crate::json::array::read_array;
 pub use crate::json::object::read_members;
 pub use crate::nearest::nearest_name;

@@ -78,6 +78,7 @@ pub mod http;
 pub mod import;
 #[doc(hidden)]
 pub mod internal;
+mod jobs;
 mod json;
 pub mod metadata;
 pub mod msgpack;

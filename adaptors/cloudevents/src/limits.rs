@@ -84,6 +84,17 @@ pub(crate) const PRESENCE_USERS_DEFAULT: usize = 100;
 /// The body size of an ack request.
 pub(crate) const ACKS_BYTES_MAX: usize = 256 * 1024;
 
+/// The length of a job's name or group.
+pub(crate) const JOB_NAME_BYTES_MAX: usize = 256;
+/// The longest delay, backoff or timeout of a job, and the longest interval of a schedule.
+pub(crate) const JOB_DURATION_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+/// The nesting depth of a job's data.
+pub(crate) const JOB_DATA_DEPTH_MAX: usize = 127;
+/// The body size of a request that reschedules a job or creates a schedule.
+pub(crate) const JOB_CHANGE_BYTES_MAX: usize = 128 * 1024;
+/// Attempts per job.
+pub(crate) const JOB_ATTEMPTS_MAX: u32 = 1_000_000;
+
 /// The body size of a webhook subscription.
 pub(crate) const WEBHOOK_BYTES_MAX: usize = 64 * 1024;
 /// Custom headers per webhook.

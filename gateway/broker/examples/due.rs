@@ -278,6 +278,8 @@ async fn prepare_jobs(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
             options: options(),
             dependencies: Default::default(),
             group: None,
+            has_custom_id: false,
+            dedup: None,
         });
         let schedules = schedules.into_iter().map(|n| JobRequest::Schedule {
             name: n.to_string().into(),

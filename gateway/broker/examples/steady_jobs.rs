@@ -76,6 +76,8 @@ fn job(frame: &Frame) -> NewJob {
         options: JobOptions::default(),
         dependencies: Default::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     }
 }
 

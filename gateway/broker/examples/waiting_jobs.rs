@@ -142,6 +142,8 @@ fn job(number: u64, frame: &Frame) -> NewJob {
         options,
         dependencies: Default::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     }
 }
 

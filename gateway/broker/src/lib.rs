@@ -34,7 +34,7 @@ mod inspect;
 /// Items that only framegate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::access::{Action, Trust};
+    pub use crate::access::{Action, HIDDEN_NAME, Trust};
     pub use crate::runtime::time_slice::{TIME_SLICE, share_core};
     pub use crate::types::backlog::is_pattern;
     pub use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};

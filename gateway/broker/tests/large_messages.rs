@@ -230,5 +230,7 @@ fn new_job(id: &str) -> NewJob {
         options,
         dependencies: Default::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     }
 }

@@ -64,6 +64,8 @@ async fn populate(broker: &Broker, vhost: &str) {
         options: Default::default(),
         dependencies: Default::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     };
     for request in [
         Request::Define(Define::Exchange(exchange)),

@@ -132,6 +132,8 @@ async fn whatever_exceeds_a_block_is_refused() {
         options: JobOptions::default(),
         dependencies: NewDependencies::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     }]);
     let mut batch = store.batch();
     batch.put("key", &vec![7; BLOCK_BYTES]);

@@ -71,6 +71,8 @@ async fn push_job(client: &Client, bytes: usize) -> Result<Reply, BrokerError> {
         options: JobOptions::default(),
         dependencies: NewDependencies::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     };
     client.call(Request::Job(Box::new(JobRequest::Push(vec![job])))).await
 }

@@ -3,26 +3,14 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::adaptor::readable;
+use framegate_adaptor_api::internal::{JOB_STATES, state_name};
 use framegate_adaptor_api::payload::{MSGPACK, MediaClass};
-use framegate_broker::{JobId, JobInfo, JobQueueStats, JobReason, JobState};
+use framegate_broker::{JobId, JobInfo, JobQueueStats, JobReason};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 /// The largest payload that a response includes. Larger data and results are reported by size only.
 const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
-pub(super) const STATES: [(JobState, &str); 7] = [
-    (JobState::Waiting, "waiting"),
-    (JobState::Prioritized, "prioritized"),
-    (JobState::Delayed, "delayed"),
-    (JobState::Active, "active"),
-    (JobState::Completed, "completed"),
-    (JobState::Failed, "failed"),
-    (JobState::Dependent, "dependent"),
-];
-
-pub(super) fn state_name(state: JobState) -> &'static str {
-    STATES.iter().find(|(candidate, _)| *candidate == state).map_or("", |(_, label)| label)
-}
 
 /// Describes why an attempt failed.
 fn reason(reason: JobReason) -> &'static str {
@@ -78,7 +66,7 @@ pub(super) struct JobSummary<'a> {
     queue: &'a str,
     #[serde(rename = "type")]
     kind: Option<&'a str>,
-    #[cfg_attr(feature = "schema", schemars(extend("enum" = STATES.map(|(_, name)| name))))]
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = JOB_STATES.map(|(_, name)| name))))]
     state: &'a str,
     priority: i32,
     attempts: u32,
@@ -136,7 +124,7 @@ pub(super) struct JobDetails<'a> {
 #[derive(Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct JobStep<'a> {
-    #[cfg_attr(feature = "schema", schemars(extend("enum" = STATES.map(|(_, name)| name))))]
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = JOB_STATES.map(|(_, name)| name))))]
     state: &'a str,
     time_ms: u64,
     error: Option<&'a str>,

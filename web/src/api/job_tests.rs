@@ -38,6 +38,8 @@ fn new_job(id: &str, delay_ms: u64) -> NewJob {
         options,
         dependencies: Default::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     }
 }
 

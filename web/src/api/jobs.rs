@@ -6,19 +6,18 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
+use framegate_adaptor_api::internal::{JOB_STATES, job_frame, state_name};
 use framegate_broker::{
-    JobId, JobInfo, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, NewDependencies,
-    NewJob, Reply,
+    JobId, JobInfo, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, NewJob, Reply,
 };
-use framegate_frame::names::{DATACONTENTTYPE, TYPE};
 use framegate_management::{Error, VhostAdmin};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::input::{body, integer};
-use super::job_model::{JobDetails, JobQueue, JobSummary, STATES, contains, state_name};
-use super::messages::{build_frame, search_text};
+use super::job_model::{JobDetails, JobQueue, JobSummary, contains};
+use super::messages::search_text;
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json, queue_name};
 
@@ -78,8 +77,8 @@ async fn list(admin: Admin, Path(queue): Path<String>) -> ApiResult {
     let states = match query.get("state") {
         None => Vec::new(),
         Some(label) => {
-            let known = STATES.iter().find(|(_, candidate)| candidate == label).map(|(state, _)| *state);
-            let labels = STATES.map(|(_, label)| label).join(", ");
+            let known = JOB_STATES.iter().find(|(_, candidate)| candidate == label).map(|(state, _)| *state);
+            let labels = JOB_STATES.map(|(_, label)| label).join(", ");
             vec![known.ok_or_else(|| {
                 Error::bad_request(format!("invalid state {label:?}: expected one of {labels}"))
             })?]
@@ -154,19 +153,15 @@ pub(super) struct JobBody {
 async fn add(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let JobBody { data, name, id, priority, delay_ms, attempts_max } = body(&bytes)?;
-    let mut attributes = vec![(DATACONTENTTYPE, "application/json")];
-    attributes.extend(name.as_deref().map(|name| (TYPE, name)));
+    let frame = job_frame(name.as_deref(), None, Some(data.get()))
+        .map_err(|error| Error::invalid(format!("invalid message: {error}")))?;
     let defaults = JobOptions::default();
     let max_attempts = attempts_max.map_or(defaults.max_attempts, u32::from);
     let job = NewJob {
-        queue: queue_name(&queue)?,
         id: id.map(JobId::from),
-        frame: build_frame(&attributes, data.get().as_bytes())?,
         delay_ms,
-        created_ms: None,
         options: JobOptions { priority, max_attempts, ..defaults },
-        dependencies: NewDependencies::default(),
-        group: None,
+        ..NewJob::new(queue_name(&queue)?, frame)
     };
     let id = vhost.add_job(job).await?;
     Ok(Json::created(current_state(&vhost, &id).await?))

@@ -114,10 +114,9 @@ pub(crate) fn new_job(
         repeat: repeat.map(Box::new),
     };
     let id = custom_id.map(Arc::from);
-    let queue = queue.clone();
     let delay_ms = job.delay_ms;
     let created_ms = job.timestamp_ms;
-    Ok(NewJob { queue, id, frame, delay_ms, created_ms, options, dependencies, group })
+    Ok(NewJob { id, delay_ms, created_ms, options, dependencies, group, ..NewJob::new(queue.clone(), frame) })
 }
 
 /// Selects how a job's failure affects its parent. The strictest policy wins.

@@ -107,10 +107,7 @@ pub(crate) fn new_schedule(
     let mut job = new_job(codec, &queue, &job, &job_fields)?;
     let is_false = |name: &str| fields.item(name) == Some(Item::Bool(false));
     if job.options.unique.is_none() && !is_false("preventOverlap") {
-        // A job holds this key until it finishes, which prevents overlapping runs.
-        let key = Arc::from(format!("cron:{name}"));
-        let unique = JobUnique { key, until_ms: None, ttl_ms: None, extend: false, replace: false };
-        job.options.unique = Some(unique);
+        job.options.unique = Some(JobUnique::for_schedule(name));
     }
     let runs_max = fields.lenient_int("maxLimit").and_then(|max| u64::try_from(max).ok());
     let spec = NewSchedule {

@@ -173,8 +173,9 @@ fn encode_job(
     map.text_or_nil("customId", job.is_named.then_some(&*job.id).or(message_id));
     map.text_or_nil("parentId", dependencies.and_then(|dependencies| dependencies.parent.as_deref()));
     put_stored_option(&mut map, &options, "groupId", |buffer| {
-        match attributes.and_then(|all| all.text(JOB_GROUP_HEADER).map(String::from)) {
-            Some(group) => put_text(buffer, &group),
+        let header = attributes.as_ref().and_then(|all| all.text(JOB_GROUP_HEADER));
+        match header.as_deref().or(message.attr(JOB_GROUP_HEADER)) {
+            Some(group) => put_text(buffer, group),
             None => put_nil(buffer),
         }
     });

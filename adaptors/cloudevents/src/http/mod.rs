@@ -7,6 +7,7 @@ pub(crate) mod call;
 pub(crate) mod cors;
 pub(crate) mod history;
 pub(crate) mod input;
+mod jobs;
 mod poll;
 pub(crate) mod problem;
 pub(crate) mod publish;

@@ -26,7 +26,7 @@ use super::resource::{Resource, decoded};
 use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
 use super::topic_info::{PresenceRequest, presence};
-use super::{Context, acks, call, history, poll, revoke};
+use super::{Context, acks, call, history, jobs, poll, revoke};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
 use crate::{asyncapi, sse, webhook};
@@ -194,7 +194,7 @@ async fn dispatch(
     let codec = &context.codec;
     let client = authorize(context, action, route, request.headers(), request.extensions(), query).await?;
     let name = &*decoded(name)?;
-    let body = if action.publishes() {
+    let body = if action.publishes() || matches!(action, Action::Jobs(_)) {
         Bytes::new()
     } else {
         let (head, body) = request.into_parts();
@@ -245,6 +245,9 @@ async fn dispatch(
             Ok(json_response(StatusCode::OK, &history::remove(&client, name, query).await?))
         }
         Action::Settle => Ok(json_response(StatusCode::OK, &acks::settle_all(&client, codec, &body).await?)),
+        Action::Jobs(action) => {
+            Box::pin(jobs::serve(context, &client, action, route, name, query, request)).await
+        }
         Action::Stream => {
             let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
             let tracked = peer.track_stream(&context.http, &client).await?;
@@ -268,7 +271,7 @@ async fn dispatch(
 }
 
 /// Enters a long poll in the connection registry.
-fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<Tracked, Problem> {
+pub(super) fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<Tracked, Problem> {
     let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
     Ok(peer.track(context.http.state(), client, Transport::LongPoll)?)
 }

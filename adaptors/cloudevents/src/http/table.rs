@@ -21,6 +21,7 @@ pub(crate) enum Action {
     /// Removes events from a topic.
     RemoveHistory,
     Settle,
+    Jobs(JobAction),
     Stream,
     /// Validates a stream request without subscribing.
     StreamHead,
@@ -32,6 +33,17 @@ pub(crate) enum Action {
     Describe,
     /// Serves the AsyncAPI document.
     DescribeChannels,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JobAction {
+    Add,
+    Get,
+    Reschedule,
+    Cancel,
+    ListSchedules,
+    SetSchedule,
+    DeleteSchedule,
 }
 
 impl Action {
@@ -65,6 +77,23 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
         actions: &[("GET", Action::PollQueue), ("POST", Action::PublishToQueue)],
     },
     Resource { path: "/v1/queues/{*queue}/request", actions: &[("POST", Action::CallQueue)] },
+    Resource { path: "/v1/queues/{*queue}/jobs", actions: &[("POST", Action::Jobs(JobAction::Add))] },
+    Resource {
+        path: "/v1/jobs/{*id}",
+        actions: &[
+            ("GET", Action::Jobs(JobAction::Get)),
+            ("PATCH", Action::Jobs(JobAction::Reschedule)),
+            ("DELETE", Action::Jobs(JobAction::Cancel)),
+        ],
+    },
+    Resource { path: "/v1/schedules", actions: &[("GET", Action::Jobs(JobAction::ListSchedules))] },
+    Resource {
+        path: "/v1/schedules/{*name}",
+        actions: &[
+            ("PUT", Action::Jobs(JobAction::SetSchedule)),
+            ("DELETE", Action::Jobs(JobAction::DeleteSchedule)),
+        ],
+    },
     Resource { path: "/v1/exchanges/{*exchange}/events", actions: &[("POST", Action::PublishToExchange)] },
     Resource { path: "/v1/events", actions: &[("POST", Action::PublishBySubject)] },
     Resource { path: "/v1/acks", actions: &[("POST", Action::Settle)] },

@@ -3,6 +3,7 @@
 //! The matches are exhaustive, so a route without a description does not compile. A route takes only the query
 //! parameters and members that it declares here.
 
+mod jobs;
 mod schemas;
 mod webhook_schemas;
 mod webhooks;
@@ -55,6 +56,9 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
             ("Published", schemas::published()),
             ("PartlyPublished", schemas::partly_published()),
             ("Settle", schemas::settle()),
+            ("NewJob", jobs::new_job()),
+            ("Job", jobs::job()),
+            ("Schedule", jobs::schedule()),
             ("Problem", schemas::problem()),
             ("Subscription", webhook_schemas::subscription()),
             ("SubscriptionPatch", webhook_schemas::patch()),
@@ -143,6 +147,7 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             .error_responses("Refused", &[404]),
         Action::StreamHead => stream("streamHead", "Validates a stream request without subscribing")
             .response(200, "The request is valid", []),
+        Action::Jobs(action) => jobs::describe(action, settings),
         Action::Revoke => revoke(),
         Action::DescribeChannels => {
             Operation::new("describeChannels", "Describes the listeners, and the caller's topics and schemas")

@@ -78,7 +78,7 @@ struct Inner {
 }
 
 /// Replaces a name in an error for a user who must not learn it.
-pub(crate) const HIDDEN_NAME: &str = "<hidden>";
+pub const HIDDEN_NAME: &str = "<hidden>";
 
 impl Principal {
     /// Creates a user with the given tags and permissions. The first grant for a vhost applies to it.

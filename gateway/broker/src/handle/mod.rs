@@ -55,6 +55,7 @@ use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::headers::redaction::Redactor;
 use crate::types::ids::ConnectionId;
+use crate::types::job_message::JobOutcome;
 use crate::types::message::Keys;
 use crate::types::name::Name;
 use crate::types::request::{Reply, Request};
@@ -437,6 +438,12 @@ impl Broker {
     /// Sends [`ConnectionCommand::NodeLost`] for a connection that the server is about to drop.
     pub fn report_node_lost(&self, connection: ConnectionId) {
         self.executor.send(Command::Connection(connection, ConnectionCommand::NodeLost));
+    }
+
+    /// Converts a job's stored result to a media type and data.
+    #[must_use]
+    pub fn job_result(&self, result: &bytes::Bytes) -> (&'static str, bytes::Bytes) {
+        self.shared().job_results.encode(JobOutcome::Completed(result))
     }
 
     /// Begins a graceful stop that runs no job twice; call it before closing the clients' connections.

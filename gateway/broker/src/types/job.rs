@@ -164,6 +164,20 @@ pub struct JobUnique {
     pub replace: bool,
 }
 
+impl JobUnique {
+    /// Returns the key that keeps the runs of a schedule from overlapping, because a job holds it until it finishes.
+    #[must_use]
+    pub fn for_schedule(name: &str) -> Self {
+        Self {
+            key: format!("cron:{name}").into(),
+            until_ms: None,
+            ttl_ms: None,
+            extend: false,
+            replace: false,
+        }
+    }
+}
+
 /// The delay between the attempts of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobBackoff {

@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use self::header::header_of;
-pub(crate) use self::target::Target;
+pub(crate) use self::target::{Target, report_too_large};
 use super::problem::Problem;
 use super::query::Query;
 use crate::codec::Codec;
@@ -39,7 +39,7 @@ use crate::settings::Settings;
 
 /// The `Accept-Post` header of the publish routes.
 pub(crate) const ACCEPT_POST: &str = "application/cloudevents+json, application/cloudevents-batch+json, */*";
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
+pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The `source` that stands for the publisher's own. No user has it, because `~` is percent-encoded.
 const OWN_SOURCE: &str = "/clients/~";
 

@@ -88,7 +88,7 @@ pub(super) fn publish_error(target: Option<&Target>, error: BrokerError) -> Prob
 }
 
 /// Lists a publish that gets 413 without having reached the broker. A mirror leaves that to the owner, as below.
-pub(super) fn report_too_large(client: &Client, target: Option<&Target>, problem: &Problem) {
+pub(crate) fn report_too_large(client: &Client, target: Option<&Target>, problem: &Problem) {
     let Client { broker, principal, vhost } = client;
     if problem.status != 413 || broker.is_running_mirror() {
         return;

@@ -35,6 +35,8 @@ pub(super) fn new_job(id: &str) -> NewJob {
         options: options(),
         dependencies: Default::default(),
         group: None,
+        has_custom_id: false,
+        dedup: None,
     }
 }
 

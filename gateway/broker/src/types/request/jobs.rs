@@ -11,6 +11,7 @@ use crate::types::flow::NewDependencies;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::job::{JobId, JobOptions, JobRate, JobState};
 use crate::types::job_group::{JobGroup, JobGroupChange, JobSelector, NewGroup};
+use crate::types::message::Dedup;
 use crate::types::name::Name;
 use crate::types::schedule::{NewSchedule, Schedule};
 
@@ -19,8 +20,8 @@ use crate::types::schedule::{NewSchedule, Schedule};
 pub enum JobRequest {
     /// Creates jobs. Replies with `JobReply::Pushed` once they are durable.
     Push(Vec<NewJob>),
-    /// Creates a flow atomically. Its jobs must have new ids and depend only on each other. Replies with
-    /// `JobReply::Jobs` once they are durable.
+    /// Creates jobs atomically. They must have new ids and depend only on each other. Replies with
+    /// `JobReply::Jobs` once they are durable, or with `JobReply::Ignored` if [`NewJob::dedup`] marks a retry.
     PushFlow(Vec<NewJob>),
     /// Imports jobs atomically, preserving their state. Once they are durable, replies with
     /// `JobReply::Ignored`, which lists the jobs skipped because their ids exist.
@@ -234,6 +235,10 @@ pub struct JobQueuePolicyChange {
 pub enum JobChange {
     /// Removes the job unless it is active or has failed. Other jobs may still depend on a completed one.
     Cancel,
+    /// Removes a job that is waiting for an attempt.
+    CancelPending,
+    /// Makes a waiting or delayed job due at this calendar time, in Unix milliseconds.
+    Reschedule(u64),
     /// Makes a delayed job ready.
     Promote,
     /// Makes the job ready, whatever its state.
@@ -284,6 +289,30 @@ pub struct NewJob {
     pub dependencies: NewDependencies,
     /// The job group.
     pub group: Option<NewGroup>,
+    /// Whether a job of `PushFlow` has a custom id, which may be that of a finished job. `Push` treats every id so.
+    pub has_custom_id: bool,
+    /// Identifies a `PushFlow` request, so that a retry creates nothing. Only its last job may have this, because
+    /// the others are removed again if a later one is refused.
+    pub dedup: Option<Dedup>,
+}
+
+impl NewJob {
+    /// Returns a job with a generated id and the default options.
+    #[must_use]
+    pub fn new(queue: Name, frame: Frame) -> Self {
+        Self {
+            queue,
+            id: None,
+            frame,
+            delay_ms: 0,
+            created_ms: None,
+            options: JobOptions::default(),
+            dependencies: NewDependencies::default(),
+            group: None,
+            has_custom_id: false,
+            dedup: None,
+        }
+    }
 }
 
 /// A request to pull jobs.

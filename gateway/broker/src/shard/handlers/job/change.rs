@@ -60,13 +60,17 @@ pub(super) fn change_job(
     let is_ready = matches!(state, JobState::Waiting | JobState::Prioritized);
     let is_queued = entry.job.phase == JobPhase::Queued;
     match change {
-        JobChange::Cancel if shard.jobs.attempts.is_pending(&entry) => {
+        JobChange::Cancel | JobChange::CancelPending if shard.jobs.attempts.is_pending(&entry) => {
             remove_job(shard, &entry, RemovalReason::JobDeleted);
             emit(shard, &entry, JobEventKind::Removed);
         }
         JobChange::Cancel if state == JobState::Completed => remove_completed(shard, &entry),
         JobChange::Promote if state == JobState::Delayed => {
             requeue_job(shard, &entry, entry.job.clone(), now_ms);
+        }
+        JobChange::Reschedule(at_ms) if is_ready || state == JobState::Delayed => {
+            let run_ms = shard.ctx.calendar_offset().to_broker(at_ms).max(now_ms);
+            requeue_job(shard, &entry, entry.job.clone(), run_ms);
         }
         JobChange::Requeue if is_ready => {}
         JobChange::Requeue if state == JobState::Failed => rerun_job(shard, &entry, 0),

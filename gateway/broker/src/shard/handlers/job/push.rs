@@ -71,9 +71,21 @@ pub(super) fn push_flow(
     blobs: &[Option<StoredBody>],
     principal: &Principal,
 ) -> JobResult {
-    let mut ids = jobs.iter().filter_map(|job| job.id.as_ref());
-    if let Some(id) = ids.find(|id| shard.log.logged().jobs.find(vhost, id).is_some()) {
-        return Err(JobError::Exists(JobId::clone(id)).into());
+    let state = shard.log.logged();
+    if let Some(dedup) = jobs.last().and_then(|job| job.dedup)
+        && let Some(original) = state.original_publish(&dedup.key, shard.ctx.now.wall_ms)
+    {
+        if original.content != dedup.content {
+            return Err(BrokerError::Conflict);
+        }
+        return Ok(JobReply::Ignored((0..jobs.len()).collect()));
+    }
+    for job in &jobs {
+        if let Some(existing) = job.id.as_ref().and_then(|id| state.jobs.get(vhost, id))
+            && (existing.job.phase.is_unfinished() || !job.has_custom_id)
+        {
+            return Err(JobError::Exists(existing.job.id).into());
+        }
     }
     check_links(shard, vhost, &jobs, PushMode::Flow)?;
 
@@ -198,6 +210,7 @@ fn store_new(
     let run_ms = created_ms.saturating_add(new.delay_ms).saturating_sub(overdue_ms);
     let group = new.group.as_ref().map(|group| JobGroup::named(&group.name));
     let mut envelope = lifecycle::envelope(&new.queue, &new.options, group, created_ms, run_ms, now_ms);
+    envelope.dedup = new.dedup;
     if overdue_ms > 0 {
         // Ready jobs are ordered by due time. Zero would mean the time of arrival.
         envelope.deliver_at_ms = run_ms.max(1);
@@ -217,7 +230,7 @@ fn store_new(
         (JobPhase::Queued, lifecycle::ready_state(new.options.priority))
     };
 
-    let is_named = new.id.is_some() && mode == PushMode::Single;
+    let is_named = new.id.is_some() && (mode == PushMode::Single || new.has_custom_id);
     let id = new.id.unwrap_or_else(|| new_job_id(&mut shard.ctx));
     let mut job = lifecycle::new_job(id, new.queue, new.options, created_ms, lifecycle::step(state, now_ms));
     job.phase = phase;

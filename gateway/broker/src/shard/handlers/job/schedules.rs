@@ -18,7 +18,6 @@ use crate::shard::handlers::Shard;
 use crate::shard::ids::DETACHED;
 use crate::state::State;
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::flow::NewDependencies;
 use crate::types::name::Name;
 use crate::types::request::{JobError, JobReply, NewJob, ScheduleOutcome};
 
@@ -170,14 +169,9 @@ fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option
         return (Some(now.wall_ms.saturating_add(QUOTA_DELAY_MS)), runs);
     }
     let job = NewJob {
-        queue: spec.queue.clone(),
-        id: None,
-        frame: spec.frame.clone(),
         delay_ms: spec.delay_ms,
-        created_ms: None,
         options: spec.options.clone(),
-        dependencies: NewDependencies::default(),
-        group: None,
+        ..NewJob::new(spec.queue.clone(), spec.frame.clone())
     };
     // The block size may have been lowered since the schedule was stored.
     let checked = shard.ctx.shared.check_body(&job.frame);

@@ -277,6 +277,8 @@ impl JobCommand {
             options,
             dependencies,
             group,
+            has_custom_id: false,
+            dedup: None,
         }
     }
 
@@ -360,9 +362,13 @@ impl JobCommand {
                 JobRequest::Log { id: job_id, level: (n % 3) as u8, text: Arc::from(format!("l{message}")) }
             }
             JobOp::ClearLog => JobRequest::ClearLog { id: job_id, keep: (n % 2) as u32 },
+            JobOp::Cancel if self.one_in(3, 1) => change(JobChange::CancelPending),
             JobOp::Cancel => change(JobChange::Cancel),
             JobOp::Promote => change(JobChange::Promote),
             JobOp::Requeue => change(JobChange::Requeue),
+            JobOp::Delay if self.one_in(3, 1) => {
+                change(JobChange::Reschedule((model.now.wall_ms + n % 900).saturating_sub(100)))
+            }
             JobOp::Delay => change(JobChange::Delay(n % 900)),
             JobOp::Discard => change(JobChange::Discard),
             JobOp::Priority => {

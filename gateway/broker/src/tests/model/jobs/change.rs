@@ -41,7 +41,10 @@ impl Model {
         let is_waiting = matches!(state, JobState::Waiting | JobState::Prioritized);
         let is_queued = job.job.phase == JobPhase::Queued;
         match change {
-            JobChange::Cancel if job.is_pending() || state == JobState::Completed => {
+            JobChange::CancelPending if !job.is_pending() => return Err("wrong state"),
+            JobChange::Cancel | JobChange::CancelPending
+                if job.is_pending() || state == JobState::Completed =>
+            {
                 if state == JobState::Completed {
                     self.recent.removed.insert(JobId::clone(id));
                 }
@@ -49,6 +52,9 @@ impl Model {
                 self.expect_job_event(&job.job.queue, Some(id), &JobEventKind::Removed);
             }
             JobChange::Promote if state == JobState::Delayed => self.queue_job(id, now_ms),
+            JobChange::Reschedule(at_ms) if is_waiting || state == JobState::Delayed => {
+                self.queue_job(id, now_ms.max(*at_ms));
+            }
             JobChange::Requeue if is_waiting => {}
             JobChange::Requeue if state == JobState::Failed => self.rerun_job(id, 0),
             JobChange::Requeue if is_queued => {
@@ -103,10 +109,10 @@ impl Model {
             _ => return Err("wrong state"),
         }
         self.record_coverage(match change {
-            JobChange::Cancel => "job cancelled",
+            JobChange::Cancel | JobChange::CancelPending => "job cancelled",
             JobChange::Promote => "job promoted",
             JobChange::Requeue => "job requeued",
-            JobChange::Delay(_) => "job delayed",
+            JobChange::Delay(_) | JobChange::Reschedule(_) => "job delayed",
             JobChange::Discard => "job discarded",
             JobChange::Priority { .. } => "job priority changed",
             JobChange::Message(_) => "job data changed",

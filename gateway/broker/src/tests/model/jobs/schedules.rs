@@ -74,6 +74,8 @@ impl Model {
                     options: spec.options.clone(),
                     dependencies: Default::default(),
                     group: None,
+                    has_custom_id: false,
+                    dedup: None,
                 };
                 runs += u64::from(self.push_job(DETACHED, &job, None, false).is_ok());
                 is_last = spec.runs_max.is_some_and(|max| runs >= max);
