@@ -82,9 +82,17 @@ impl Admin {
         path: &str,
         format: impl FnOnce(&T) -> Vec<String>,
     ) -> Result<Exit, FatalError> {
-        let response: Box<RawValue> = self.api.read_json(self.api.get(&full(path)).call())?;
+        self.print_exactly(&self.api.read_json::<Box<RawValue>>(self.api.get(&full(path)).call())?, format)
+    }
+
+    /// Like [`Self::show`], for a response whose numbers must keep every digit.
+    pub(super) fn print_exactly<T: DeserializeOwned>(
+        &self,
+        response: &RawValue,
+        format: impl FnOnce(&T) -> Vec<String>,
+    ) -> Result<Exit, FatalError> {
         if self.json {
-            return print_lines([one_line(&response)]);
+            return print_lines([one_line(response)]);
         }
         print_lines(format(&serde_json::from_str(response.get()).map_err(invalid_response)?))
     }
@@ -119,7 +127,12 @@ impl Admin {
         self.send(self.api.delete(&full(path)).force_send_body(), body)
     }
 
-    fn send(&self, request: RequestBuilder<WithBody>, body: &impl Serialize) -> Result<Value, FatalError> {
+    /// Sends a JSON body, and parses the response.
+    pub(super) fn send(
+        &self,
+        request: RequestBuilder<WithBody>,
+        body: &impl Serialize,
+    ) -> Result<Value, FatalError> {
         let body = serde_json::to_string(body).map_err(FatalError::usage)?;
         self.api.read_reply(request.content_type("application/json").send(body))
     }

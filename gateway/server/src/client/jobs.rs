@@ -1,17 +1,15 @@
 //! `framegate jobs`: job queues and their jobs.
 
-use std::path::Path;
-
 use clap::{Args, Subcommand};
-use framegate_adaptor_api::internal::strip_byte_order_mark;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::VhostTarget;
-use super::admin::{Admin, path, without_nulls};
+use super::admin::{Admin, path};
 use super::api::with_query;
-use super::input::{parse_keyword, parse_ms, read_json};
+use super::input::parse_keyword;
+use super::job_requests::{self, AddArgs, RescheduleArgs, WaitArgs};
 use super::output::Format::{Left, Right, Time};
 use super::output::{Columns, counted, details, escape, field, one_line, table, text};
 use super::reply::{decode, decode_all};
@@ -82,7 +80,13 @@ enum Action {
     /// Show a job with its data, result, failures and log.
     Show(Job),
     /// Add a job and print its id.
-    Add(NewJob),
+    Add(Box<AddArgs>),
+    /// Wait for a job and print its result; exit with 1 if it fails.
+    Wait(WaitArgs),
+    /// Change when a waiting or delayed job runs.
+    Reschedule(RescheduleArgs),
+    /// Remove a job that is waiting to run.
+    Cancel(Job),
     /// Run a failed or completed job again, or all failed jobs of a queue.
     Retry {
         /// Id of the job.
@@ -94,7 +98,7 @@ enum Action {
     },
     /// Make a delayed job ready now.
     Promote(Job),
-    /// Remove a job.
+    /// Remove a job that has failed or is waiting to run.
     #[command(visible_alias = "delete")]
     Remove(Job),
     /// Stop delivering the jobs of a queue.
@@ -113,55 +117,6 @@ struct Job {
 struct Queue {
     /// Name of the queue.
     queue: String,
-}
-
-#[derive(Debug, Args)]
-struct NewJob {
-    /// Name of the queue, which is created if it does not exist.
-    queue: String,
-    /// Data of the job as JSON; `-` reads standard input.
-    data: String,
-    /// Name of the job.
-    #[arg(long)]
-    name: Option<String>,
-    /// Id of the job, which must be new [default: generated].
-    #[arg(long)]
-    id: Option<String>,
-    /// Jobs with a higher priority run first.
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    priority: Option<i32>,
-    /// Run the job after this long, such as 10m.
-    #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
-    delay: Option<u64>,
-    /// Fail the job after N attempts.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    attempts: Option<u32>,
-}
-
-impl NewJob {
-    fn to_body(&self) -> Result<JobBody, FatalError> {
-        let options = without_nulls(json!({
-            "name": self.name,
-            "id": self.id,
-            "priority": self.priority,
-            "delay_ms": self.delay,
-            "attempts_max": self.attempts,
-        }));
-        let data = match self.data.as_str() {
-            "-" => read_json(Path::new("-"))?,
-            data => serde_json::from_slice(strip_byte_order_mark(data.as_bytes())).map_err(|error| {
-                FatalError::usage(format!("invalid data {data:?}: expected JSON: {error}"))
-            })?,
-        };
-        Ok(JobBody { data, options })
-    }
-}
-
-#[derive(Serialize)]
-struct JobBody {
-    data: Box<RawValue>,
-    #[serde(flatten)]
-    options: Value,
 }
 
 pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
@@ -183,16 +138,10 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
             list(&admin, &with_query(&path(&["job-queues", queue, "jobs"]), &query), *offset, *max)
         }
         Some(Action::Show(Job { id })) => admin.show_exactly(&path(&["jobs", id]), format_job),
-        Some(Action::Add(job)) => {
-            // The API ignores a duplicate, which would discard the new data without notice.
-            if let Some(id) = &job.id
-                && admin.find(&path(&["jobs", id]))?.is_some()
-            {
-                return Err(FatalError::failed(format!("job {id:?} already exists")));
-            }
-            let response = admin.post(&path(&["job-queues", &job.queue, "jobs"]), &job.to_body()?)?;
-            admin.show(&response, |job: &JobEntry| vec![escape(&job.id)])
-        }
+        Some(Action::Add(job)) => job_requests::add(&admin, job),
+        Some(Action::Wait(wait)) => job_requests::wait(&admin, wait),
+        Some(Action::Reschedule(job)) => job_requests::reschedule(&admin, job),
+        Some(Action::Cancel(Job { id })) => job_requests::cancel(&admin, id),
         Some(Action::Retry { queue: Some(queue), .. }) => {
             let response = admin.trigger(&path(&["job-queues", queue, "retry"]))?;
             admin.show(&response, |Retried { retried }| {

@@ -11,6 +11,7 @@ mod explain;
 mod groups;
 mod handover;
 mod input;
+mod job_requests;
 mod jobs;
 mod list;
 mod output;
@@ -105,9 +106,9 @@ pub(crate) enum ClientCommand {
     Sessions(sessions::SessionsArgs),
     /// List consumer groups with their lag, or show, seek or delete one.
     Groups(groups::GroupsArgs),
-    /// List, show, add, retry or remove jobs.
+    /// List, show, add, wait for, reschedule, cancel or retry jobs.
     Jobs(jobs::JobsArgs),
-    /// List, show or delete the schedules that create jobs.
+    /// List, show, add or delete the schedules that create jobs.
     Schedules(schedules::SchedulesArgs),
     /// List, add, test, enable or delete webhooks.
     Webhooks(webhooks::WebhooksArgs),
@@ -198,7 +199,6 @@ mod tests {
             ("groups", "add"),
             ("limits", "add delete"),
             ("nodes", "add delete"),
-            ("schedules", "add"),
             ("sessions", "add"),
         ];
         let tree = ClientCommand::augment_subcommands(clap::Command::new("framegate"));
