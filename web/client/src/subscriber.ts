@@ -1,5 +1,6 @@
 // A subscription's position, its state and its bounded queue of events, independent of the transport.
 import { asError, closedError, FramegateError, fromProblem } from "./error.js";
+import { KeyLocks } from "./keys.js";
 import type { Link } from "./link.js";
 import { isCursor, isPattern, type Start, toStart } from "./positions.js";
 import { messageOf, type Outcome, sendOutcome, type Settle } from "./settlement.js";
@@ -71,6 +72,7 @@ export class Subscriber implements Subscription {
   readonly #handler: Handler;
   readonly #settings: Settings;
   readonly #endTypes: string[];
+  readonly #keys = new KeyLocks();
   /** The start cursor, until it is known whether its event has already ended the subscription. */
   #uncheckedStart?: string;
   readonly #onState: (error?: FramegateError) => void;
@@ -183,12 +185,19 @@ export class Subscriber implements Subscription {
   onDelivery(event: CloudEvent, settle: Settle): void {
     // The server leases only `credit` events at a time, so the lease of the oldest has ended.
     if (this.#waiting.length >= this.credit!) this.#waiting.shift();
+    const key = this.source.distribution === "ordered" ? event.partitionkey : undefined;
+    const receivedAt = Date.now();
     this.#enqueue(async () => {
       const extender = setInterval(() => {
         if (this.isEnded || outcome) clearInterval(extender);
         else settle("extend").catch(() => {});
       }, EXTEND_EVERY_MS);
       let outcome: Promise<void> | undefined;
+      const release = key === undefined ? () => {} : await this.#keys.acquire(key, receivedAt, settle);
+      if (!release || this.#isClosing) {
+        release?.();
+        return clearInterval(extender);
+      }
       const finish = (op: "ack" | "nack", options?: Outcome) => {
         outcome ??= sendOutcome(settle, op, { ...options }, (member, reason) =>
           this.#settings.warn(`the ${member} of "${event.jobid ?? event.id}" was not stored: ${reason}`),
@@ -208,6 +217,7 @@ export class Subscriber implements Subscription {
         },
       };
       const { result, error } = await this.#run(() => this.#handler(event, delivery));
+      release();
       clearInterval(extender);
       // A message without `jobid` gets its error too, because in a job queue it becomes a job when it fails.
       const settled =

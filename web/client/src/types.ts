@@ -104,7 +104,8 @@ export type ConsumeSource =
       /** The start of a new group: `latest`, `earliest`, an RFC 3339 time or `offset:N`. */
       from?: string | Date;
       member?: string;
-      distribution?: "balanced" | "sticky" | "filtered";
+      /** `ordered` handles the events of each `partitionkey` one at a time, in order, with any `concurrency`. */
+      distribution?: "balanced" | "sticky" | "ordered" | "filtered";
       filter?: Filter | Filter[];
       /** `json` converts the data of other protocols to JSON. */
       accept?: string;
