@@ -82,7 +82,7 @@ pub(super) fn explain(args: &ExplainArgs) -> Result<Exit, FatalError> {
         "key": key,
         "data_base64": STANDARD.encode(data.as_deref().unwrap_or_default()),
         "content_type": message.content_type_of(data.as_deref()),
-        "headers": Map::from_iter(attributes.into_iter().chain(headers)),
+        "headers": Map::from_iter(attributes.chain(headers)),
     }));
     let query = [("user", args.publisher.as_deref()), ("client_id", args.client_id.as_deref())];
     let response = admin.post(&with_query(&path(&route), &query), &body)?;

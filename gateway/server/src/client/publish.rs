@@ -75,6 +75,9 @@ pub(super) struct Message {
     /// CloudEvents `id`; events with the same id and source are deduplicated [default: generated].
     #[arg(long)]
     id: Option<String>,
+    /// CloudEvents `partitionkey`; an ordered group or webhook delivers the events of a key one at a time.
+    #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    partition_key: Option<String>,
     /// Media type of the data [default: application/json for JSON, else text/plain or
     /// application/octet-stream].
     #[arg(long, value_name = "TYPE")]
@@ -112,14 +115,15 @@ impl Message {
         self.id.clone().unwrap_or_else(new_id)
     }
 
-    /// Returns the required attributes of a CloudEvent.
-    pub(super) fn attributes<'a>(&'a self, id: &'a str) -> [(&'static str, &'a str); 4] {
-        [
+    /// Returns the attributes of a CloudEvent.
+    pub(super) fn attributes<'a>(&'a self, id: &'a str) -> impl Iterator<Item = (&'static str, &'a str)> {
+        let required = [
             ("specversion", "1.0"),
             ("id", id),
             ("source", self.source.as_deref().unwrap_or(DEFAULT_SOURCE)),
             ("type", self.event_type.as_deref().unwrap_or(DEFAULT_TYPE)),
-        ]
+        ];
+        required.into_iter().chain(self.partition_key.as_deref().map(|key| ("partitionkey", key)))
     }
 
     pub(super) fn content_type_of(&self, data: Option<&[u8]>) -> Option<&str> {

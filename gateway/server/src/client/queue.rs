@@ -1,4 +1,4 @@
-//! `framegate sub --queue`: leases no more messages than requested, and acknowledges each only after
+//! `framegate sub --queue` and `--group`: leases no more messages than requested, and acknowledges each only after
 //! it has been printed.
 
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::api::segment;
+use super::api::with_query;
 use super::{Api, print_line};
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
@@ -19,15 +19,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The start of the lease attributes, which the server appends to each event.
 const ACK_ID_MEMBER: &str = ",\"framegateackid\":\"";
 
-/// Prints and acknowledges `count` messages, or runs until it is interrupted.
-pub(super) fn consume(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit, FatalError> {
+/// Polls `path`, and prints and acknowledges `count` messages, or runs until it is interrupted.
+pub(super) fn consume(api: &Api, path: &str, count: Option<u64>) -> Result<Exit, FatalError> {
     let mut remaining = count.unwrap_or(u64::MAX);
     let mut connected = false;
     while remaining > 0 {
         // The first poll does not wait, so that a wrong address fails immediately instead of being retried.
-        let max = remaining.min(BATCH_MAX);
-        let wait = if connected { WAIT_SECONDS } else { 0 };
-        let result = api.get(&format!("/v1/queues/{}/events?max={max}&wait={wait}", segment(queue))).call();
+        let max = remaining.min(BATCH_MAX).to_string();
+        let wait = if connected { WAIT_SECONDS } else { 0 }.to_string();
+        let result = api.get(&with_query(path, &[("max", Some(&max)), ("wait", Some(&wait))])).call();
         let refused = result.as_ref().is_ok_and(|response| response.status().is_client_error());
         let events: Vec<Box<RawValue>> = match api.read_json(result) {
             Ok(events) => events,

@@ -9,6 +9,7 @@ use framegate_adaptor_api::payload::has_media_prefix;
 use serde_json::Value;
 use ureq::http::header::CONTENT_TYPE;
 
+use super::api::{segment, with_query};
 use super::input::parse_ms;
 use super::output::print_warnings;
 use super::{Api, VhostTarget, peek, print_line, queue};
@@ -34,6 +35,12 @@ pub(crate) struct SubArgs {
     /// Print the queue's messages without consuming them; needs the tag administrator or monitoring.
     #[arg(long, requires = "queue", conflicts_with = "topics")]
     peek: bool,
+    /// Join this consumer group of the topic, which shares the events among its members; --from applies to a new group.
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["queue", "no_follow", "print_cursor"])]
+    group: Option<String>,
+    /// How a new group assigns events; `ordered` delivers the events of each partition key one at a time.
+    #[arg(long, requires = "group", conflicts_with = "queue", value_parser = ["balanced", "sticky", "ordered"])]
+    distribution: Option<String>,
     /// Where to start: latest, earliest, a cursor, offset:N, an RFC 3339 time, or a time ago such as 5m.
     #[arg(long, value_name = "POSITION", value_parser = start_position)]
     from: Option<String>,
@@ -96,8 +103,13 @@ pub(super) fn subscribe(args: &SubArgs) -> Result<Exit, FatalError> {
     let api = &Api::for_vhost(&args.target)?;
     match &args.queue {
         Some(name) if args.peek => return peek::print_json_lines(api, name, args.count),
-        Some(name) => return queue::consume(api, name, args.count),
+        Some(name) => {
+            return queue::consume(api, &format!("/v1/queues/{}/events", segment(name)), args.count);
+        }
         None => {}
+    }
+    if let Some(group) = &args.group {
+        return queue::consume(api, &group_path(args, group)?, args.count);
     }
     let mut subscriber = Subscriber {
         api,
@@ -116,6 +128,19 @@ pub(super) fn subscribe(args: &SubArgs) -> Result<Exit, FatalError> {
         std::thread::park_timeout(Duration::from_millis(subscriber.retry_ms));
     }
     Ok(Exit::Success)
+}
+
+/// Returns the path from which a member of `group` polls.
+fn group_path(args: &SubArgs, group: &str) -> Result<String, FatalError> {
+    let [topic] = &args.topics[..] else {
+        return Err(FatalError::usage(format!("--group requires one topic, not {:?}", args.topics)));
+    };
+    let options = [
+        ("group", Some(group)),
+        ("distribution", args.distribution.as_deref()),
+        ("from", args.from.as_deref()),
+    ];
+    Ok(with_query(&format!("/v1/topics/{}/events", segment(topic)), &options))
 }
 
 impl Subscriber<'_> {

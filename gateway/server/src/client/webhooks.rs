@@ -63,6 +63,9 @@ enum Action {
         /// Publish the events that cannot be delivered to this topic, instead of keeping them with the webhook.
         #[arg(long, value_name = "TOPIC")]
         dead_letter_topic: Option<String>,
+        /// Send the events of each partition key one at a time, in order.
+        #[arg(long)]
+        ordered: bool,
         /// Do not ask the receiver for its consent with OPTIONS; the server must allow that.
         #[arg(long)]
         no_handshake: bool,
@@ -171,11 +174,12 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
                 .ok_or_else(|| FatalError::failed(format!("webhook {id:?} does not exist")))?;
             admin.show(row, |webhook: &Webhook| details(webhook, &[WEBHOOKS, DETAILS].concat()))
         }
-        Some(Action::Add { topic, sink, dead_letter_topic, no_handshake }) => {
+        Some(Action::Add { topic, sink, dead_letter_topic, ordered, no_handshake }) => {
             let body = without_nulls(json!({
                 "config": {"topic": topic},
                 "sink": sink,
                 "deadLetterTopic": dead_letter_topic,
+                "ordered": ordered.then_some(true),
                 "handshake": !no_handshake,
             }));
             let request = api.post("/v1/subscriptions").content_type("application/json");
