@@ -5,7 +5,7 @@
 //! only requests during the throttle's pause, and at most one is sent each second.
 //!
 //! A worker with one request at a time promises order, so none of its events overtakes. Neither do those of a worker
-//! without a throttle.
+//! without a throttle. An ordered group leases one event of a key at a time, so overtaking never reorders a key.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ pub(crate) fn patch() -> Value {
     let sink = properties["sink"].clone();
     let mut properties = nullable(properties);
     properties.insert("sink".to_owned(), sink);
-    for name in ["config", "deadLetterTopic"] {
+    for name in ["config", "ordered", "deadLetterTopic"] {
         properties[name] = json!({"readOnly": true, "description": "Cannot be changed."});
     }
     closed(&[], properties.into())
@@ -108,6 +108,7 @@ fn spec_properties() -> Value {
         "maxBatch": number(1, WEBHOOK_BATCH_MAX.into()),
         "maxWaitMs": number(0, WEBHOOK_BATCH_WAIT_MAX.as_millis() as u64),
         "maxInflight": number(1, WEBHOOK_INFLIGHT_MAX.into()),
+        "ordered": {"type": "boolean", "description": "Sends the events of each `partitionkey` one at a time, in order."},
         "retry": closed(&[], retry),
         "handshake": {"type": "boolean", "description": "May be false only if `handshake_required` is off."},
     });

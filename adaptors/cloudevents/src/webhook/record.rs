@@ -4,7 +4,7 @@ use framegate_adaptor_api::state::Owner;
 use framegate_adaptor_api::store;
 use framegate_adaptor_api::webhook::Secret;
 use framegate_broker::internal::DeadLetterStore;
-use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Retry};
+use framegate_broker::{BrokerError, Distribution, GroupSpec, GroupStart, Name, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -159,6 +159,7 @@ impl Record {
             // The group only counts attempts. The worker enforces the limit.
             retry: Retry { attempts_max: 0, base_ms: 1000, max_ms: 16_000, jitter_percent: 20 },
             dead_letter_topic,
+            distribution: if self.spec.ordered { Distribution::Ordered } else { Distribution::LoadBalance },
             ..GroupSpec::new(topic, self.group_name()?)
         })
     }

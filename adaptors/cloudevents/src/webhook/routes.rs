@@ -254,6 +254,7 @@ impl Routes {
         let new = self.read_spec(json, Some(old))?;
         for (pointer, is_changed) in [
             ("/config", new.config != old.config),
+            ("/ordered", new.ordered != old.ordered),
             ("/deadLetterTopic", new.dead_letter_topic != old.dead_letter_topic),
         ] {
             if is_changed {

@@ -60,6 +60,10 @@ pub(crate) struct Spec {
     /// The maximum number of concurrent requests.
     #[serde(default = "default_inflight", rename = "maxInflight")]
     pub(crate) inflight_max: u32,
+    /// Whether an event waits until the previous one with its `partitionkey` is settled. Releases up to 0.1.4 cannot
+    /// read a record with this member, so it is stored only if set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ordered: bool,
     #[serde(default)]
     pub(crate) retry: Retry,
     #[serde(default, rename = "deadLetterTopic", skip_serializing_if = "Option::is_none")]
@@ -461,6 +465,7 @@ mod tests {
         assert_eq!((spec.mode, spec.inflight_max, spec.handshake), (Mode::Structured, 4, true));
         assert_eq!((spec.retry.attempts_max, spec.start().unwrap()), (10, GroupStart::Latest));
         assert!(spec.filters().unwrap().is_empty());
+        assert_eq!(serde_json::to_value(&spec).unwrap().get("ordered"), None);
         assert_eq!(Spec::read(serde_json::to_value(&spec).unwrap(), &settings()).unwrap(), spec);
     }
 
@@ -472,6 +477,7 @@ mod tests {
             "protocolsettings": {"headers": {"X-Team": "7"}, "method": "POST", "headerEncoding": "none"},
             "sinkcredential": {"credentialtype": "PLAIN", "identifier": "u", "secret": "p"},
             "mode": "batched", "maxBatch": 5, "maxWaitMs": 100, "maxInflight": 1, "deadLetterTopic": "dead",
+            "ordered": true,
             "retry": {"maxAttempts": 3, "scheduleMs": [1, 2], "maxAgeMs": 1000, "clientErrors": "retry"},
             "secret": "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "rate": 60, "handshake": true,
         }))
