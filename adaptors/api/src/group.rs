@@ -23,10 +23,12 @@ pub struct WantedGroup {
     pub name: Name,
     /// Applies only if the group is created.
     pub start: GroupStart,
-    /// `None` accepts an existing group's distribution, and creates a balanced group.
+    /// `None` accepts an existing group's distribution, and creates a balanced group, or a filtered one.
     pub distribution: Option<Distribution>,
     /// The [text](framegate_broker::Filter::describe) of the member's filter, or an empty one.
     pub filter: String,
+    /// Whether the member's events are settled as soon as they are sent.
+    pub is_auto_ack: bool,
 }
 
 impl WantedGroup {
@@ -40,7 +42,7 @@ impl WantedGroup {
     ///
     /// # Errors
     /// `Inequivalent` if the existing group has a different distribution, which includes one without a filter if
-    /// this member has one. Also any error of the lookup but `NotFound`.
+    /// this member has one. `Invalid` for automatic acks in an ordered group. Also any error of the lookup but `NotFound`.
     pub fn define_if_missing(
         &self,
         result: Result<Reply, BrokerError>,
@@ -50,13 +52,17 @@ impl WantedGroup {
             Ok(Reply::Group(info)) => info,
             Ok(_) => return Ok(None),
             Err(BrokerError::NotFound { .. }) => {
-                return Ok(Some(Request::Define(Define::Group(self.spec()))));
+                let spec = self.spec();
+                self.check_acks(&spec.distribution)?;
+                return Ok(Some(Request::Define(Define::Group(spec))));
             }
             Err(error) => return Err(error),
         };
         let current = &info.spec.distribution;
         match &self.distribution {
-            _ if !self.filter.is_empty() && *current != Distribution::Filtered => {
+            _ if !self.filter.is_empty()
+                && !matches!(current, Distribution::Filtered | Distribution::Ordered) =>
+            {
                 Err(BrokerError::other_group_filter(&self.name, "", &self.filter))
             }
             Some(requested) if discriminant(requested) != discriminant(current) => {
@@ -68,14 +74,27 @@ impl WantedGroup {
                     given: distribution_name(requested).to_owned(),
                 })
             }
-            _ => Ok(None),
+            _ => self.check_acks(current).map(|()| None),
         }
     }
 
+    fn check_acks(&self, distribution: &Distribution) -> Result<(), BrokerError> {
+        if self.is_auto_ack && *distribution == Distribution::Ordered {
+            return Err(BrokerError::Invalid {
+                what: "group",
+                value: self.name.to_string(),
+                reason: "is ordered and requires explicit acks; an automatic ack would release a key's next event \
+                         while this one is in progress",
+            });
+        }
+        Ok(())
+    }
+
     fn spec(&self) -> GroupSpec {
+        let default = if self.filter.is_empty() { Distribution::LoadBalance } else { Distribution::Filtered };
         GroupSpec {
             start: self.start,
-            distribution: self.distribution.clone().unwrap_or_default(),
+            distribution: self.distribution.clone().unwrap_or(default),
             // The group has no dead-letter topic, so a limit would discard events.
             retry: Retry { attempts_max: 0, ..Retry::default() },
             lease_ms: Some(LEASE_MS),
@@ -84,7 +103,7 @@ impl WantedGroup {
     }
 }
 
-/// Parses a member's option `distribution`. A filter implies `filtered`.
+/// Parses a member's option `distribution`.
 ///
 /// # Errors
 /// Returns the values that the option may have.
@@ -93,12 +112,13 @@ pub fn parse_distribution(
     has_filter: bool,
 ) -> Result<Option<Distribution>, &'static str> {
     Ok(Some(match text {
-        None if !has_filter => return Ok(None),
-        None | Some("filtered") => Distribution::Filtered,
-        Some(_) if has_filter => return Err("filtered when a member has filters"),
+        None => return Ok(None),
+        Some("filtered") => Distribution::Filtered,
+        Some("ordered") => Distribution::Ordered,
+        Some(_) if has_filter => return Err("filtered or ordered when a member has filters"),
         Some("balanced") => Distribution::LoadBalance,
         Some("sticky") => Distribution::Sticky(KeySource::Attribute(Name::from_static(PARTITION_KEY))),
-        Some(_) => return Err("balanced, sticky or filtered"),
+        Some(_) => return Err("balanced, sticky, ordered or filtered"),
     }))
 }
 

@@ -217,11 +217,11 @@ fn poll_group() -> Operation {
         .query(
             "distribution",
             "How events are assigned to members",
-            one_of(&["balanced", "sticky", "filtered"]),
+            one_of(&["balanced", "sticky", "ordered", "filtered"]),
         )
         .json_query(
             "filter",
-            "Delivers only matching events; makes the group `filtered`",
+            "Delivers only matching events; makes a new group `filtered`, unless it is `ordered`",
             filters("MemberFilter"),
         )
 }
@@ -296,7 +296,7 @@ fn source(operation: Operation) -> Operation {
         .query("queue", "A queue to consume instead of topics", schemas::name())
         .query("group", "A consumer group to join; requires exactly one topic or pattern", schemas::name())
         .query("member", "Name of the member", schemas::name())
-        .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "filtered"]))
+        .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "ordered", "filtered"]))
         .query("from", "Start position of a subscription or a new group; a group takes neither a cursor nor `last_per_topic`", from)
         .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))
         .query("buffer", "Maximum backlog in events for `drop_oldest`", number(1, SLOW_EVENTS_MAX.into()))

@@ -33,7 +33,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Parses the parameters `group`, `member`, `from` and `distribution`.
+    /// Parses the parameters `group`, `member`, `from` and `distribution`, and notes whether `ack` is `auto`.
     pub(crate) fn read(topic: &str, query: &Query, filters: Filters) -> Result<Self, Problem> {
         let invalid = |name, detail| Err(Problem::at(Location::Query(name), detail));
         let Some(group) = query.get("group") else { return invalid("group", "is missing") };
@@ -48,7 +48,8 @@ impl Membership {
         let member = query.get("member").map(Name::declared).transpose()?;
         let topic = Name::topic_or_pattern(topic)?;
         let name = Name::declared(group)?;
-        let group = WantedGroup { topic, name, start, distribution, filter: filters.describe() };
+        let is_auto_ack = query.get("ack") == Some("auto");
+        let group = WantedGroup { topic, name, start, distribution, filter: filters.describe(), is_auto_ack };
         Ok(Self { group, member, filters })
     }
 
@@ -143,9 +144,10 @@ mod tests {
     }
 
     #[test]
-    fn filters_require_filtered_distribution() {
+    fn filters_require_a_filtered_or_ordered_group() {
         let kind = json!([{"exact": {"type": "a"}}]);
-        assert_eq!(join("group=g", &kind).unwrap().group.distribution, Some(Distribution::Filtered));
+        let ordered = join("group=g&distribution=ordered", &kind).unwrap();
+        assert_eq!(ordered.group.distribution, Some(Distribution::Ordered));
         assert_eq!(join("group=g", &json!([])).unwrap().group.distribution, None);
         for (query, filters) in [
             ("", &json!([])),

@@ -38,6 +38,7 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
                 ("group", members.group),
                 ("member", members.member),
                 ("distribution", members.distribution),
+                ("ack", members.ack),
                 ("from", members.from.map(position_text).transpose()?),
             ]);
             let membership = Membership::read(&topic, &query, filters.clone())?;

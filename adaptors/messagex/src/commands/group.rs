@@ -50,6 +50,7 @@ impl Handler {
             start,
             distribution,
             filter: filter.as_ref().map(|filter| filter.describe()).unwrap_or_default(),
+            is_auto_ack: payload.flag(Key::AutoAck),
         };
         let member_name = payload.text(Key::Member).map(Name::declared).transpose()?;
         let member = Member { name: member_name, filter, ..Member::of(name) };
