@@ -23,6 +23,7 @@ mod messagex;
 mod mqtt;
 mod null;
 mod options;
+mod ordered;
 mod process;
 mod publisher;
 mod pubsub;
@@ -47,7 +48,7 @@ const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINA
     [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N] [--body-bytes N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws pusher http a2a-stream client messagex \
     eventmesh mqtt simple stomp cluster gateways kafka depth recover compact idle jobs \
-    growth scaling scrape problems topics subscriptions streams\n\
+    growth ordered scaling scrape problems topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan centrifugo null bunqueue mosquitto";
 
 fn main() -> ExitCode {
@@ -90,6 +91,7 @@ fn main() -> ExitCode {
         "recover" => depth::recover(&runtime, &options),
         "compact" => amqp::compact(&runtime, &options),
         "growth" => runtime.block_on(growth::run(&options)),
+        "ordered" => ordered::run(&runtime, &options),
         "scaling" => runtime.block_on(scaling::run(&options)),
         "topics" => runtime.block_on(capacity::topics::run(&options)),
         "subscriptions" => runtime.block_on(capacity::subscriptions::run(&options)),

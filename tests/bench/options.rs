@@ -115,7 +115,7 @@ impl Options {
         }
         if options.runs.is_some()
             && !is_timed
-            && !["cluster", "kafka", "scaling", "stomp"].contains(&group.as_str())
+            && !["cluster", "kafka", "ordered", "scaling", "stomp"].contains(&group.as_str())
         {
             return Err(format!("the group {group} does not take --runs"));
         }
