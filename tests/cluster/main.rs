@@ -23,6 +23,7 @@ mod mirror_websockets;
 mod mirrors;
 mod mqtt;
 mod nats;
+mod ordered;
 mod pusher;
 mod rabbitmq;
 mod reachability;

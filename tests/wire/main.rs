@@ -29,6 +29,7 @@ mod messagex;
 mod mqtt;
 mod openapi;
 mod operations;
+mod ordered;
 mod plugins;
 mod pusher;
 mod queue_arguments;

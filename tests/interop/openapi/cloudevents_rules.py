@@ -58,7 +58,9 @@ def member(query):
     """Filters make a group `filtered`, and it stays as it was made; so each kind and filter has a group of its own. CESQL is for topics."""
     if "sql" in str(query.get("filter")):
         del query["filter"]
-    if "filter" in query:
+    if query.get("distribution") == "ordered" and query.get("ack") == "auto":
+        del query["distribution"]
+    if "filter" in query and query.get("distribution") != "ordered":
         query["distribution"] = "filtered"
     kind = zlib.crc32(ascii((query.get("distribution"), query.get("filter"))).encode())
     query["group"] = f"{kind:x}-{query['group']}"[:60]

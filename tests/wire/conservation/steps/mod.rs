@@ -4,6 +4,7 @@
 
 mod access;
 mod names;
+mod ordered;
 mod pages;
 mod restarts;
 mod rules;
@@ -45,6 +46,7 @@ pub(super) const STEPS: &[Step] = &[
     step("replay-dead-letter", 1, rules::replay_dead_letter),
     step("queue-beside-topic", 1, names::queue_beside_topic),
     step("queue-beside-stream", 1, names::queue_beside_stream),
+    step("ordered-group", 1, ordered::wait_behind_keys),
     step("restricted-publish", 1, access::publish),
     step("restricted-read", 1, access::read),
     step("restricted-create", 1, access::create),
