@@ -8,6 +8,7 @@ use crate::access::{Action, HIDDEN_NAME, Principal};
 use crate::limits::REMOVAL_OFFSETS_MAX;
 use crate::shared::Shared;
 use crate::topology::{Topology, is_predeclared};
+use crate::types::backlog::is_pattern;
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::history::EventRemoval;
@@ -250,6 +251,10 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
             Define::DeleteTopic(name) => require(Access::Configure, Kind::Topic, name),
             Define::Group(spec) => {
                 require_for_group(Access::Configure, &spec.topic)?;
+                // Otherwise a member that is about to be refused would leave a group that nobody reads.
+                if is_pattern(&spec.topic) {
+                    require_for_group(Access::Read, &spec.topic)?;
+                }
                 match &spec.dead_letter_topic {
                     Some(dead_letter_topic) => {
                         require_for_group(Access::Read, &spec.topic)?;

@@ -9,6 +9,7 @@ use super::Admin;
 use crate::access::{Action, Principal};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shared::{KeyHint, Meter, Path, Tally};
+use crate::types::backlog::is_backlog;
 use crate::types::error::{Access, Kind};
 use crate::types::ids::ConnectionId;
 use crate::types::internal::SESSION_QUEUE;
@@ -36,7 +37,7 @@ impl Admin<'_> {
                 }
                 Path::ToTopic(exchange, id, KeyHint(keys)) => {
                     let named = keys.iter().find(|key| topology.topic(&vhost, key) == Some(id));
-                    let topic = named.or_else(|| topology.topic_name(&vhost, id));
+                    let topic = named.or_else(|| topology.topic_name(&vhost, id)).filter(|name| !is_backlog(name));
                     topic.cloned().map(|topic| TransferPath::ToTopic { exchange, topic })
                 }
             };
