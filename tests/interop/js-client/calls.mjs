@@ -73,6 +73,14 @@ export async function checkConsumers(context, transport) {
     await until(() => seen.flat().sort(), [1, 2, 3, 4]);
   });
 
+  await check("a group follows a pattern, and each event names its topic", async (s) => {
+    const topics = [];
+    await s.client().consume({ topic: `${s.id}.#`, group: "g" }, (event) => topics.push(event.framegatetopic)).ready;
+    await s.publish(`${s.id}.a`, 1);
+    await s.publish(`${s.id}.b.c`, 2);
+    await until(() => topics, [`${s.id}.a`, `${s.id}.b.c`]);
+  });
+
   await check("a missing or deleted queue ends its consumer only", async (s) => {
     const [queue, client] = [await s.queue(), s.client()];
     const room = await s.collect(client, `${s.id}-room`);

@@ -17,6 +17,7 @@ mod model;
 mod neighbours;
 mod ownership;
 mod pages;
+mod pattern_groups;
 mod patterns;
 mod pusher;
 mod rabbitmq;

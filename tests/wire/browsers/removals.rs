@@ -199,6 +199,7 @@ fn the_text_of_a_removed_event_leaves_the_data_directory() {
     let mut gateway = Gateway::start_with(Options::default().config(&config));
     let down = Receiver::with(|_| Reaction::status(503));
     gateway.http().ok("POST /v1/subscriptions", &json!({"config": {"topic": "*"}, "sink": down.url()}));
+    gateway.http().get("/v1/topics/*/events?group=away");
     let filler = "x".repeat(100_000);
     let large = format!("secret-large{}", filler.repeat(15));
     let erasures = |gateway: &Gateway| gateway.log().matches("erased the removed events").count();

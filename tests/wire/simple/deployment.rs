@@ -107,6 +107,12 @@ fn a_websocket_protocol_logs_in_at_the_start_reads_whole_messages_and_shares_a_g
             assert_eq!(member.message(), "ok");
         }
     }
+
+    let mut member = open("name=ann&key=a%20secret");
+    member.send_text(r#"["join", "tenants.*", "g"]"#);
+    assert_eq!([member.message(), member.message()], ["ok", "ok"]);
+    publisher.ok("PUB tenants.new three");
+    assert_eq!(member.message(), json!(["g", "three"]));
 }
 
 #[test]

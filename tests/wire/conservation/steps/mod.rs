@@ -55,6 +55,7 @@ pub(super) const STEPS: &[Step] = &[
     step("keep-retained", 1, pages::keep_retained),
     step("report-presence", 1, pages::report_presence),
     step("pattern-webhook", 1, pages::archive_by_webhook),
+    step("pattern-group", 1, traffic::share_a_pattern),
     step("moderate", 1, pages::moderate),
     step("revoke", 1, pages::revoke),
     step("kill", 3, restarts::kill),

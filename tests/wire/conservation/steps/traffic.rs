@@ -1,13 +1,14 @@
 //! Publishing, consuming, moving and deduplication.
 
 use harness::peers::amqp::v1::{self, code};
+use harness::wait_until;
 use rand::Rng as _;
 use serde_json::{Value, json};
 
 use crate::conservation::consumers::{CONSUMERS, Source};
 use crate::conservation::ledger::{Id, Kind, Place, Via};
 use crate::conservation::publishers::{PUBLISHERS, Publisher, event};
-use crate::conservation::server::ROOT;
+use crate::conservation::server::{GROUP, ROOT};
 use crate::conservation::world::{DEAD_LETTERS, World};
 
 /// Sends one message with every publisher.
@@ -31,7 +32,7 @@ pub(super) fn publish_ephemeral(world: &mut World) {
         .map(|consumer| (consumer, world.subscribe(consumer, &topic.name, Source::NewEvents)))
         .collect();
     // The broker can learn of a disconnect after the socket has closed.
-    harness::wait_until("the MQTT session to be offline", || {
+    wait_until("the MQTT session to be offline", || {
         (world.server.admin().get("/sessions/totals")["connected"] == 0).then_some(())
     });
     let ephemeral = world.next_id();
@@ -73,6 +74,33 @@ pub(super) fn consume(world: &mut World) {
         assert_eq!(received, expected, "{} from {source:?} of {place}", consumer.name);
         world.audit_all();
     }
+}
+
+/// A group on a pattern gets the events of new topics once and in order, through a kill.
+pub(super) fn share_a_pattern(world: &mut World) {
+    let prefix = world.unused(Kind::Topic, "tenants").name;
+    let pattern = format!("{prefix}.*");
+    let join = format!("GET /v1/topics/{pattern}/events?group={GROUP}");
+    world.server.login(ROOT).http("http").ok(&join, &Value::Null);
+    let topics = [(); 2].map(|()| world.unused(Kind::Topic, &prefix));
+    let mut expected = Vec::new();
+    for topic in &topics {
+        world.create_by_publishing(topic);
+        world.publish(topic);
+        expected.extend(world.ledger.contents(topic));
+    }
+    super::restarts::kill(world);
+    assert_eq!(world.server.lag(&pattern), expected.len());
+
+    // EventMesh has no patterns.
+    let is_member = |name: &str, reads: &[Source]| reads.contains(&Source::Group) && name != "eventmesh/tcp";
+    let consumer = world.pick(CONSUMERS.iter().filter(|consumer| is_member(consumer.name, consumer.reads)));
+    let mut receive = world.subscribe(consumer, &pattern, Source::Group);
+    assert_eq!(world.receive(consumer, &mut receive, expected.len()), expected, "{}", consumer.name);
+    wait_until("the acks", || (world.server.lag(&pattern) == 0).then_some(()));
+    drop(receive);
+    world.server.admin().delete(&format!("/topics/{pattern}/groups/{GROUP}"));
+    topics.iter().for_each(|topic| world.retire(topic));
 }
 
 pub(super) fn move_messages(world: &mut World) {

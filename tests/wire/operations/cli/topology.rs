@@ -257,6 +257,12 @@ fn nouns_add_show_and_delete_their_objects() {
     let pulled = gateway.http().fetch("/v1/topics/orders/events?group=g&wait=0");
     assert_eq!(pulled.status, 200);
     cli.prints("groups show orders g", "group g");
+    gateway.http().get("/v1/topics/tenants.%23/events?group=g");
+    cli.ok("pub tenants.a 1");
+    cli.prints("groups list tenants.#", "tenants.# g 0 1");
+    cli.prints("groups show tenants.# g", "topic tenants.#");
+    cli.ok("groups delete tenants.# g");
+    assert_eq!(column(&cli.json("groups")["groups"], "topic"), ["orders"]);
     for line in ["peek orders", "purge orders", "queues show orders", "sub --queue orders"] {
         cli.fails(line, 1, "a topic has that name");
     }
