@@ -77,7 +77,9 @@ fn events_wait_through_a_kill_and_the_default_retention_until_they_are_erased() 
         publish(&gateway, tenant, data);
     }
     let gateway = gateway.kill_and_restart();
-    wait_until("the idle topics to be deleted", || (gateway.admin().get("/topics")["topics"] == json!([])).then_some(()));
+    wait_until("the idle topics to be deleted", || {
+        (gateway.admin().get("/topics")["topics"] == json!([])).then_some(())
+    });
     assert_eq!(lag(&gateway), 3);
     gateway.http().delete("/v1/topics/tenants.erased.orders/history");
     gateway.http().expect(404, "DELETE /v1/topics/tenants.never.orders/history", &Value::Null);

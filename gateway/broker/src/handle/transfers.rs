@@ -37,7 +37,8 @@ impl Admin<'_> {
                 }
                 Path::ToTopic(exchange, id, KeyHint(keys)) => {
                     let named = keys.iter().find(|key| topology.topic(&vhost, key) == Some(id));
-                    let topic = named.or_else(|| topology.topic_name(&vhost, id)).filter(|name| !is_backlog(name));
+                    let topic =
+                        named.or_else(|| topology.topic_name(&vhost, id)).filter(|name| !is_backlog(name));
                     topic.cloned().map(|topic| TransferPath::ToTopic { exchange, topic })
                 }
             };
