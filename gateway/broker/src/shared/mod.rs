@@ -307,4 +307,9 @@ impl Shared {
     pub(crate) fn closed_error(&self) -> BrokerError {
         if self.has_failed() { BrokerError::StorageFailed } else { BrokerError::Stopping }
     }
+
+    /// Whether the message index exceeded its limit when it was last measured.
+    pub(crate) fn is_index_full(&self) -> bool {
+        self.metrics.index_bytes.load(Ordering::Relaxed) > self.limits.index_bytes_max as u64
+    }
 }

@@ -149,7 +149,12 @@ pub(super) fn check_resources(shard: &mut Shard, free_bytes: Option<u64>) {
     let other_bytes = definitions.min(shared.limits.definition_bytes_max())
         + shard.queues.skipped_bytes()
         + shard.groups.key_bytes();
+    let was_full = shared.is_index_full();
     let change = shard.flow_control.check_index(&shard.log, other_bytes, shared);
+    if was_full && !shared.is_index_full() {
+        // Ordered groups may have paused.
+        shard.queues.mark_all_dirty();
+    }
     announce(shard, change);
     if shard.flow_control.needs_disk_space() {
         shard.compactor.on_low_disk(&shard.log, &mut shard.ctx);

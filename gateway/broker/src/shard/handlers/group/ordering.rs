@@ -1,7 +1,6 @@
 //! Finds the next event of an ordered group, by reading new events until one has a free key.
 
 use std::borrow::Cow;
-use std::sync::atomic::Ordering;
 
 use framegate_frame::Frame;
 use framegate_frame::names::PARTITIONKEY;
@@ -21,7 +20,7 @@ const CACHED_PER_KEY_MAX: usize = 1024;
 
 /// Reads new events until one is ready for `member`. Each event that is not uses one unit of `budget`.
 pub(super) fn read_keys(shard: &mut Shard, id: QueueId, member: ConsumerKey, budget: &mut usize) {
-    let is_index_full = is_index_full(shard);
+    let is_index_full = shard.ctx.shared.is_index_full();
     let has_filter = shard.groups.filter(id).is_some_and(|filter| !filter.is_empty());
     let state = shard.log.logged();
     let (Some(view), Some(group)) = (GroupView::new(state, id), shard.groups.get_mut(id)) else { return };
@@ -95,10 +94,4 @@ pub(super) fn release_keys(shard: &mut Shard, id: QueueId, offsets: &SeqSet) {
     for (first, len) in offsets.runs() {
         group.release_keys(*first..first + len, stored);
     }
-}
-
-/// Whether the message index, which includes the keys of all groups, has reached its limit.
-pub(super) fn is_index_full(shard: &Shard) -> bool {
-    let shared = &shard.ctx.shared;
-    shared.metrics.index_bytes.load(Ordering::Relaxed) > shared.limits.index_bytes_max as u64
 }

@@ -1,7 +1,6 @@
 //! Read-only queries on consumer groups and their members.
 
 use super::definition::find;
-use super::ordering::is_index_full;
 use super::pattern::source_of;
 use crate::shard::handlers::{Shard, not_found, topic};
 use crate::state::GroupState;
@@ -57,7 +56,7 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
         lag: shard.log.message_count(id),
         unacked: shard.queues.get(id)?.leased(),
         waiting: group.retry_count(),
-        paused: group.is_paused(stored, is_index_full(shard)),
+        paused: group.is_paused(stored, shard.ctx.shared.is_index_full()),
         blocked: group.blocked_keys(stored, shard.ctx.now),
         counts: stored.counts,
         members: member_infos(shard, id),
