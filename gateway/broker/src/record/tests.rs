@@ -235,7 +235,8 @@ fn group_samples() -> Vec<(&'static str, Record)> {
     vec![
         ("define-group", define(plain)),
         ("define-group-sticky", define(sticky)),
-        ("define-group-filtered", define(filtered)),
+        ("define-group-filtered", define(filtered.clone())),
+        ("define-group-ordered", define(GroupSpec { distribution: Distribution::Ordered, ..filtered })),
         ("delete-group", Record::DeleteGroup { id }),
         ("seek-group", Record::SeekGroup { id, floor: 300 }),
         (

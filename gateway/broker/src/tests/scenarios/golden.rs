@@ -38,6 +38,7 @@ const JOURNALS: &[Golden] = &[
     ("journal-2-parked", golden_script::format_2_parked),
     ("journal-2-removed", golden_script::format_2_removed),
     ("journal-2-annotated", golden_script::format_2_annotated),
+    ("journal-2-ordered", golden_script::format_2_ordered),
 ];
 
 fn golden_dir(journal: &str) -> PathBuf {

@@ -478,3 +478,12 @@ pub(super) fn format_2_annotated(script: &mut Script) {
     script.log(Record::Annotate { queue: work.id, seqs: SeqSet::one(Seq(seq)), annotations });
     script.end_block();
 }
+
+/// Adds an ordered group, which release 0.1.4 cannot read.
+pub(super) fn format_2_ordered(script: &mut Script) {
+    format_2_annotated(script);
+    let topic = script.topic("accounts");
+    let spec = GroupSpec::new(name("accounts"), name("ledger"));
+    script.group(topic, GroupSpec { distribution: Distribution::Ordered, ..spec }, 0);
+    script.end_block();
+}

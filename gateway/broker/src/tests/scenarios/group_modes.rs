@@ -3,18 +3,20 @@
 //! A sticky group sends all events with one key to the same member. A filtered group delivers only the events
 //! that match its filter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use framegate_frame::{Frame, FrameKind, Limits};
 
+use super::calls::call;
 use super::groups::{declare, group, info, join, member, publish, settle, take, texts};
-use super::rig::{Peer, Rig, name, text};
+use super::rig::{Peer, Rig, name, settlement, text};
+use crate::limits::{MEMBER_AWAY_MS, MEMBERS_AWAY_MAX};
 use crate::types::error::BrokerError;
 use crate::types::group::{Distribution, Filter, GroupSpec, KeySource, Member};
 use crate::types::ids::ConsumerId;
 use crate::types::message::{Delivery, Envelope};
-use crate::types::request::{Define, Outcome, Publish, Request};
+use crate::types::request::{Define, Fetch, Lease, Outcome, Publish, Reply, Request, Settle};
 
 fn keyed_event(key: usize) -> Request {
     let key = format!("key-{key}");
@@ -113,6 +115,99 @@ fn sticky_member_without_credit_blocks_only_its_own_keys() {
     assert!(rest.windows(2).all(|w| w[0].origin.seq < w[1].origin.seq));
 }
 
+/// Pulls as a long poll does, without a connection.
+fn poll(rig: &mut Rig, worker: &str, lease_ms: u64) -> Vec<Delivery> {
+    let fetch = Fetch {
+        consumer: ConsumerId(0),
+        queue: name("orders"),
+        max: 1000,
+        wait_ms: 0,
+        auto_ack: false,
+        lease_ms: Some(lease_ms),
+        tokens: true,
+    };
+    let member = Member { name: Some(name(worker)), ..Member::of(name("g")) };
+    let mut answer = call(rig, Request::FetchGroup(fetch, member));
+    loop {
+        if let Ok(reply) = answer.try_recv() {
+            let Ok(Reply::Fetched { messages, .. }) = reply else { panic!("unexpected reply: {reply:?}") };
+            return messages;
+        }
+        rig.run_until_idle();
+        rig.wait(5);
+    }
+}
+
+/// Polls once, acknowledges the events, and returns their keys.
+fn poll_keys(rig: &mut Rig, worker: &str) -> BTreeSet<String> {
+    let deliveries = poll(rig, worker, 1000);
+    for token in deliveries.iter().filter_map(|delivery| delivery.token) {
+        let ack = Settle { lease: Lease::Token(token), ..settlement(0, &[], Outcome::Ack) };
+        drop(call(rig, Request::Settle(ack)));
+    }
+    owners(&deliveries).into_keys().collect()
+}
+
+/// Returns a sticky group whose members `a` and `b` are between polls.
+fn polled_group() -> (Rig, Peer) {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    declare(&mut rig, &mut peer, sticky_group());
+    for worker in ["a", "b"] {
+        poll_keys(&mut rig, worker);
+    }
+    (rig, peer)
+}
+
+fn publish_keys(rig: &mut Rig, peer: &mut Peer) {
+    rig.send(peer, (0..40).map(keyed_event).collect());
+    rig.run_until_idle();
+}
+
+#[test]
+fn named_sticky_member_keeps_its_keys_between_polls_until_it_stays_away() {
+    let (mut rig, mut peer) = polled_group();
+    publish_keys(&mut rig, &mut peer);
+    let [of_a, of_b] = ["a", "b"].map(|worker| poll_keys(&mut rig, worker));
+    assert!(of_a.len() > 10 && of_b.len() > 10 && of_a.len() + of_b.len() == 40, "{of_a:?} {of_b:?}");
+    publish_keys(&mut rig, &mut peer);
+    assert_eq!(poll_keys(&mut rig, "b"), of_b);
+    assert_eq!(poll_keys(&mut rig, "a"), of_a);
+    assert_eq!(info(&mut rig, &mut peer, "g").members.len(), 2);
+
+    // An event without a key does not wait for a member that is away.
+    publish(&mut rig, &mut peer, &["x", "y"]);
+    assert_eq!(texts(&poll(&mut rig, "a", 1_000_000)), ["x", "y"]);
+
+    publish_keys(&mut rig, &mut peer);
+    rig.wait(MEMBER_AWAY_MS - 1000);
+    assert_eq!(poll_keys(&mut rig, "a"), of_a);
+    rig.wait(1000);
+    rig.run_until_idle();
+    assert_eq!(info(&mut rig, &mut peer, "g").members.len(), 1);
+    assert_eq!(poll_keys(&mut rig, "a"), of_b);
+}
+
+#[test]
+fn polling_sticky_member_keeps_its_keys_while_it_holds_leases() {
+    let (mut rig, mut peer) = polled_group();
+    publish_keys(&mut rig, &mut peer);
+    let of_a = poll_keys(&mut rig, "a");
+    assert!(!poll(&mut rig, "b", 3 * MEMBER_AWAY_MS).is_empty());
+    rig.wait(2 * MEMBER_AWAY_MS);
+    publish_keys(&mut rig, &mut peer);
+    assert_eq!(poll_keys(&mut rig, "a"), of_a);
+}
+
+#[test]
+fn a_sticky_group_keeps_a_limited_number_of_members_between_polls() {
+    let (mut rig, mut peer) = polled_group();
+    for worker in 0..MEMBERS_AWAY_MAX {
+        poll_keys(&mut rig, &worker.to_string());
+    }
+    assert_eq!(info(&mut rig, &mut peer, "g").members.len(), MEMBERS_AWAY_MAX);
+}
+
 struct StartsWith(&'static str);
 
 impl Filter for StartsWith {
@@ -125,7 +220,7 @@ impl Filter for StartsWith {
     }
 }
 
-fn with_prefix(prefix: Option<&'static str>) -> Member {
+pub(super) fn with_prefix(prefix: Option<&'static str>) -> Member {
     let filter = prefix.map(|prefix| Arc::new(StartsWith(prefix)) as Arc<dyn Filter>);
     Member { filter, ..Member::of(name("g")) }
 }

@@ -45,6 +45,7 @@ mod limits;
 mod log;
 mod maintenance;
 mod many_topics;
+mod ordered_groups;
 mod overload;
 mod policy_slices;
 mod priorities;

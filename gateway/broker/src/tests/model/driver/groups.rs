@@ -23,7 +23,7 @@ use crate::types::name::Name;
 use crate::types::request::{Consume, Define, Fetch, Outcome, Query, Reply, Request};
 
 /// Pairs of a topic and a group on it. `spec` chooses each group's settings by its name.
-const GROUPS: [(&str, &str); 8] = [
+const GROUPS: [(&str, &str); 11] = [
     ("t.a", "balanced"),
     ("t.a", "sticky"),
     ("t.a", "filtered"),
@@ -32,6 +32,9 @@ const GROUPS: [(&str, &str); 8] = [
     ("short", "aged"),
     ("small", "lossy"),
     ("dead.t", "again"),
+    ("t.a", "ordered"),
+    ("t.b", "ordered-filtered"),
+    ("small", "ordered-lossy"),
 ];
 const DEAD_LETTER_TOPICS: [&str; 2] = ["dead.t", "deader"];
 
@@ -209,6 +212,20 @@ fn spec(number: u64, start: GroupStart, mismatch: bool) -> GroupSpec {
             dead_letter_topic: dead_letter_topic("dead.t"),
             ..spec
         },
+        "ordered" => GroupSpec {
+            distribution: Distribution::Ordered,
+            retry: retry(3, 100, 300, 20),
+            lease_ms: Some(700),
+            dead_letter_topic: dead_letter_topic("dead.t"),
+            ..spec
+        },
+        "ordered-filtered" => GroupSpec {
+            distribution: Distribution::Ordered,
+            retry: retry(0, 300, 300, 0),
+            ttl_ms: Some(5000),
+            ..spec
+        },
+        "ordered-lossy" => GroupSpec { distribution: Distribution::Ordered, ..spec },
         // Without a dead-letter topic, the group loses the events that reach the age limit.
         "aged" if !matches!(spec.start, GroupStart::Earliest) => {
             GroupSpec { dead_letter_topic: dead_letter_topic("dead.t"), ..spec }
@@ -224,8 +241,12 @@ fn spec(number: u64, start: GroupStart, mismatch: bool) -> GroupSpec {
 
 fn member(group: Name, filter: u64) -> Member {
     let filters: [(&str, &str); 3] = [("colour", "red"), ("size", "big"), ("size", "small")];
-    // Most members of the filtered group agree, or it would refuse nearly all of them.
-    let index = if group == "filtered" && !filter.is_multiple_of(5) { 0 } else { filter % 4 };
+    // Most members of a group that has one filter agree, or it would refuse nearly all of them.
+    let index = match group.as_str() {
+        "filtered" | "ordered-filtered" if !filter.is_multiple_of(5) => 0,
+        "ordered" | "ordered-lossy" => 3,
+        _ => filter % 4,
+    };
     let selected = filters.get(index as usize);
     let filter =
         selected.map(|(attribute, value)| Arc::new(AttributeFilter { attribute, value }) as Arc<dyn Filter>);
@@ -325,6 +346,7 @@ impl Simulation {
         };
         for info in groups {
             let key = GroupKey { topic: info.spec.topic.clone(), group: info.spec.name.clone() };
+            self.model.check_blocked_keys(&key, &info.blocked)?;
             let group = self.model.state.groups.get(&key).ok_or(format!("unknown group {key:?}"))?;
             let wall_ms = self.model.now.wall_ms;
             let actual = (info.floor.0, info.settled_above, info.lag, info.unacked, info.waiting);

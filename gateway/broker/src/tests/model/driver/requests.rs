@@ -278,6 +278,7 @@ pub(super) fn publish(model: &Model, params: &Message, number: u64) -> Publish {
         1 => attributes.push(("size", "small")),
         _ => {}
     }
+    attributes.extend(["a", "b", "c"].get((number % 4) as usize).map(|key| ("partitionkey", *key)));
     let mut text = format!("m{number}");
     text.extend(std::iter::repeat_n('.', params.size as usize));
     let frame = Frame::build(FrameKind::Event, attributes, text.as_bytes(), &FrameLimits::GATEWAY)

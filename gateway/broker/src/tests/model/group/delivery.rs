@@ -203,8 +203,12 @@ impl Model {
         };
         match &group.spec.distribution {
             Distribution::LoadBalance | Distribution::Ordered => {
-                if let Some(first) = (group.floor..offset).find(is_ready) {
+                let mut earlier = (group.floor..offset).filter(is_ready);
+                if let Some(first) = earlier.find(|other| self.has_turn(group, *other)) {
                     return Err(format!("event {offset} was delivered before {first}"));
+                }
+                if group.is_ordered() {
+                    self.check_key_order(group, offset)?;
                 }
             }
             // A refused event may go to a member that does not own its key.
@@ -282,6 +286,7 @@ impl Model {
             group.is_ready(*offset, self.now.wall_ms)
                 && group.failed.get(offset).is_none_or(|w| w.latest_ms <= self.now.wall_ms)
                 && !self.is_event_expired(group, *offset)
+                && self.has_turn(group, *offset)
         };
         (group.floor..end).find(|offset| durable(offset) && is_ready(offset) && has_recipient(offset))
     }

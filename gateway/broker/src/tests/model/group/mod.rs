@@ -4,6 +4,7 @@
 
 mod age_limit;
 mod delivery;
+mod ordering;
 mod reconcile;
 mod settle;
 
@@ -206,7 +207,16 @@ impl Group {
     }
 
     fn is_load_balanced(&self) -> bool {
-        self.spec.distribution == Distribution::LoadBalance
+        self.spec.distribution == Distribution::LoadBalance || self.is_ordered()
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.spec.distribution == Distribution::Ordered
+    }
+
+    /// Whether the members share a filter, and the group skips what it rejects.
+    fn is_filtered(&self) -> bool {
+        self.spec.distribution == Distribution::Filtered || self.is_ordered()
     }
 
     /// Returns the attribute that holds the key, if the group is sticky by attribute.
@@ -369,7 +379,7 @@ impl Model {
 
     /// Returns whether a member has its group's filter, which the first member of a filtered group sets.
     fn shares_filter(&mut self, key: &GroupKey, member: &Member) -> bool {
-        let filtered = self.group_mut(key).filter(|group| group.spec.distribution == Distribution::Filtered);
+        let filtered = self.group_mut(key).filter(|group| group.is_filtered());
         let Some(group) = filtered else { return true };
         let given = member.filter.as_ref().map(|filter| filter.describe()).unwrap_or_default();
         *group.filter.get_or_insert_with(|| given.clone()) == given

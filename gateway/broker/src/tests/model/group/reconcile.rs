@@ -10,7 +10,7 @@ use super::{GroupKey, ModelMember};
 use crate::limits::DEATHS_MAX;
 use crate::tests::model::{Gate, Model, QueueTimer};
 use crate::types::definition::TopicSpec;
-use crate::types::group::{Distribution, GroupCounts};
+use crate::types::group::GroupCounts;
 use crate::types::message::{Death, DeathReason, Envelope};
 use crate::types::name::Name;
 
@@ -153,9 +153,9 @@ impl Model {
                         && group.members_during_pass.values().any(rejects);
                     if group.members_during_pass.is_empty() {
                         return mismatch(format!("{offset} is settled without members"));
-                    } else if self.is_event_expired(group, offset) {
+                    } else if self.is_event_expired(group, offset) && !(group.is_ordered() && may_skip) {
                         expired.push(offset);
-                    } else if group.spec.distribution == Distribution::Filtered && may_skip {
+                    } else if group.is_filtered() && may_skip {
                         skipped.push(offset);
                     } else {
                         return mismatch(format!("{offset} was settled without cause: {group:?}"));
