@@ -8,6 +8,7 @@ use framegate_broker::limits::JOB_ID_BYTES_MAX;
 use framegate_broker::{JobBackoff, JobId, JobOptions, Name, NewGroup, NewJob};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+use serde_path_to_error::Segment;
 
 use crate::event::{Location, check_value, to_unix_ms};
 use crate::http::problem::Problem;
@@ -22,7 +23,9 @@ pub(super) struct JobInput<'a> {
     name: Option<String>,
     #[serde(borrow, deserialize_with = "present")]
     data: Option<&'a RawValue>,
+    #[serde(deserialize_with = "present")]
     delay: Option<u64>,
+    #[serde(deserialize_with = "present")]
     run_at: Option<String>,
     priority: i32,
     attempts: Option<u64>,
@@ -33,9 +36,9 @@ pub(super) struct JobInput<'a> {
     remove_on_fail: bool,
 }
 
-/// Tells the data `null` from a missing member.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
-    Deserialize::deserialize(deserializer).map(Some)
+/// Tells `null` from a missing member. JavaScript writes an invalid date or delay as `null`, which must not mean now.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
 }
 
 impl JobInput<'_> {
@@ -88,6 +91,13 @@ impl JobInput<'_> {
 
 pub(super) fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], prefix: &str) -> Result<T, Problem> {
     read_object(json).map_err(|error| {
+        // Tracking the path is slow, so only a failure does it.
+        let tracked = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
+        if let Some(located) = tracked.err().filter(|located| located.inner().is_data())
+            && let Some(Segment::Map { key }) = located.path().iter().next()
+        {
+            return invalid(prefix, key, &format!("is invalid: {error}"));
+        }
         let place = if prefix.is_empty() { "the body" } else { prefix };
         Problem::new(400, "bad_request", format!("{place} is invalid: {error}"))
     })
