@@ -1,6 +1,7 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
 import { closedError, FramegateError, guard, invalid, isDenial } from "./error.js";
 import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
+import { Jobs, Schedules } from "./jobs.js";
 import { stringify } from "./json.js";
 import { knownOptions, type OptionKind, unknownOptions } from "./options.js";
 import { Pool } from "./pool.js";
@@ -24,6 +25,7 @@ import type {
   Subscription,
   Target,
 } from "./types.js";
+import { checkName, JSON_KIND, kindOf, randomId } from "./values.js";
 
 /** The server's limit for one WebSocket. */
 const SUBSCRIPTIONS_MAX = 1000;
@@ -34,6 +36,10 @@ const REPLY_GRACE_MS = 1000;
 
 /** A client of one framegate server. It is connected while it has subscriptions. */
 export class Client {
+  /** Adds, reads, reschedules and cancels jobs. `consume` runs them. */
+  readonly jobs: Jobs = new Jobs(() => this.#http);
+  /** Manages the schedules that add jobs. */
+  readonly schedules: Schedules = new Schedules(() => this.#http);
   readonly #options: ClientOptions;
   readonly #pool: Pool;
   #http: Http;
@@ -280,29 +286,15 @@ const unlessMissing =
     if (error.status !== 404 || !error.message.startsWith(kind)) throw error;
   };
 
-function checkName(name: unknown): string {
-  // A URL would treat a name of one or two dots as a relative path.
-  if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
-  throw invalid("name", name, "a topic or queue name");
-}
-
 function route(target: Target, action: string): [Need, string] {
   const [kind, name] = typeof target === "string" ? ["topic", target] : ["queue", target?.queue];
   return [{ [kind]: name }, `${kind}s/${encodeURIComponent(checkName(name))}/${action}`];
 }
 
-/** `crypto.randomUUID` exists only on secure pages, and React Native has no `crypto` at all. */
-function randomId(): string {
-  const words = new Uint32Array(4);
-  return (globalThis.crypto?.getRandomValues(words) ?? words.map(() => Math.random() * 2 ** 32)).join("-");
-}
-
 /** Builds a CloudEvent. Its random id lets the server recognize a retry. */
 function toEvent(data: unknown, { id, type, attributes }: PublishOptions): Pick<CloudEvent, "id" | "source"> {
-  const kind = {}.toString.call(data).slice(8, -1);
-  // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
-  if (!/^(Object|Array|Date|String|Number|BigInt|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
-    throw invalid("data", kind, "JSON or a Uint8Array");
+  const kind = kindOf(data);
+  if (!JSON_KIND.test(kind) && kind !== "Uint8Array") throw invalid("data", kind, "JSON or a Uint8Array");
   const event = {
     specversion: "1.0",
     // The server replaces `~` with the user's name, so that the ids of different users cannot collide.

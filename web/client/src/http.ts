@@ -18,8 +18,11 @@ export interface Call {
   path: string;
   query?: Query;
   headers?: Record<string, string>;
-  /** Makes the request a `POST`. */
+  /** By default `POST` with a body, and `GET` without one. */
+  method?: string;
   body?: string;
+  /** How long the server may hold the request before it responds. */
+  waitMs?: number;
   timeoutMs?: number;
   /** Allows another attempt only after a denial, which has no effect on the server. */
   once?: boolean;
@@ -91,10 +94,10 @@ export class Http {
   }
 
   /** Makes one request, and throws unless it succeeds. */
-  async fetch({ path, query, headers, body }: Call, token: Token, signal: AbortSignal): Promise<Response> {
+  async fetch({ path, query, headers, method, body }: Call, token: Token, signal: AbortSignal): Promise<Response> {
     const { cookies } = this.#options;
     const response = await fetch(this.url(path, query), {
-      method: body === undefined ? "GET" : "POST",
+      method: method ?? (body === undefined ? "GET" : "POST"),
       headers: {
         ...headers,
         ...(token.value && { authorization: `Bearer ${token.value}` }),
@@ -118,7 +121,7 @@ export class Http {
   /** Repeats a request until it succeeds, is refused for good or runs out of time. Returns its JSON and headers. */
   async call<T>(need: Need, call: Call): Promise<[T, Headers]> {
     const { timers } = this;
-    const { timeoutMs = TIMEOUT_MS, once } = call;
+    const { timeoutMs = TIMEOUT_MS, waitMs = 0, once } = call;
     let tokens = this.#tokensFor(need);
     let since = tokens.serial;
     const backoff = new Backoff(timers);
@@ -137,7 +140,8 @@ export class Http {
       for (let attempt = 0; ; attempt++) {
         const controller = new AbortController();
         // A connection may have died silently, so the first attempt leaves time for a second.
-        const limitMs = once || attempt ? deadline - Date.now() : Math.min(timeoutMs / 3, timers.silenceMs);
+        const firstMs = Math.min(waitMs + Math.min(timeoutMs / 3, timers.silenceMs), timeoutMs);
+        const limitMs = once || attempt ? deadline - Date.now() : firstMs;
         const expired = timeoutError(timeoutMs);
         let token: Token | undefined, cancel!: () => void, error: FramegateError;
         const timeout = new Promise<never>((_, reject) => (cancel = timers.after(limitMs, () => reject(expired))));
@@ -145,7 +149,7 @@ export class Http {
           if (this.closedBy) throw this.closedBy;
           const response = await this.fetch(call, (token = await getToken()), controller.signal);
           wasGranted = true;
-          const reply = parse<T & object>(await response.text());
+          const reply = parse<T & object>(response.status === 204 ? "{}" : await response.text());
           this.reportWarnings(reply);
           return [reply, response.headers];
         };

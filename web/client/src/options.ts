@@ -26,6 +26,8 @@ const NAMES = {
   request: ["id", "type", "attributes", "timeout"],
   history: ["from", "since", "before", "until", "limit", "reverse", "accept", "filter"],
   presence: ["limit", "after"],
+  addMany: ["idempotencyKey"],
+  wait: ["timeout"],
 };
 
 export type OptionKind = keyof typeof NAMES;

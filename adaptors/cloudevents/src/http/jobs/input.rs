@@ -92,7 +92,8 @@ impl JobInput<'_> {
 pub(super) fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], prefix: &str) -> Result<T, Problem> {
     read_object(json).map_err(|error| {
         // Tracking the path is slow, so only a failure does it.
-        let tracked = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
+        let tracked =
+            serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
         if let Some(located) = tracked.err().filter(|located| located.inner().is_data())
             && let Some(Segment::Map { key }) = located.path().iter().next()
         {

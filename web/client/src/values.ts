@@ -1,0 +1,19 @@
+// The names, ids and data of requests.
+import { invalid } from "./error.js";
+
+/** JSON would silently turn another kind, such as a `Blob`, an `ArrayBuffer` or a `Map`, into an empty object. */
+export const JSON_KIND = /^(Object|Array|Date|String|Number|BigInt|Boolean|Null|Undefined)$/;
+
+export const kindOf = (value: unknown): string => ({}).toString.call(value).slice(8, -1);
+
+export function checkName(name: unknown, expected = "a topic or queue name"): string {
+  // A URL would treat a name of one or two dots as a relative path.
+  if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
+  throw invalid("name", name, expected);
+}
+
+/** `crypto.randomUUID` exists only on secure pages, and React Native has no `crypto` at all. */
+export function randomId(): string {
+  const words = new Uint32Array(4);
+  return (globalThis.crypto?.getRandomValues(words) ?? words.map(() => Math.random() * 2 ** 32)).join("-");
+}
