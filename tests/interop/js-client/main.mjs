@@ -10,6 +10,7 @@ import { checkFrameworks } from "./frameworks.mjs";
 import { checkIntegers } from "./integers.mjs";
 import { checkJobs, checkLongJob } from "./jobs.mjs";
 import { checkLogins } from "./logins.mjs";
+import { checkLongOrderedHandler, checkOrdered } from "./ordered.mjs";
 import { checkOrigins } from "./origins.mjs";
 import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
@@ -53,6 +54,8 @@ await Promise.all([
   checkFaults(context),
   ...TRANSPORTS.map((transport) => checkLongHandler(context, transport)),
   ...TRANSPORTS.map((transport) => checkLongJob(context, transport)),
+  ...TRANSPORTS.map((transport) => checkLongOrderedHandler(context, transport)),
+  ...TRANSPORTS.map((transport) => checkOrdered(context, transport)),
   ...TRANSPORTS.map((transport) => checkJobs(context, transport)),
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   ...TRANSPORTS.map((transport) => checkRooms(context, transport)),
