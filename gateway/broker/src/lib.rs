@@ -35,15 +35,17 @@ mod inspect;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::access::{Action, HIDDEN_NAME, Trust};
+    pub use crate::handle::DeadLetters;
     pub use crate::runtime::time_slice::{TIME_SLICE, share_core};
     pub use crate::types::backlog::is_pattern;
-    pub use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};
+    pub use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore, StoredDeadLetters};
     pub use crate::types::explanation::{Explanation, Step, StepKind, StepOutcome, Verdict};
     pub use crate::types::group::DeliveryOrder;
     pub use crate::types::history::{EventRemoval, RemovalWatcher};
     pub use crate::types::job_report::JobReport;
     pub use crate::types::problem::{BadInput, Losses, Place, Problem, Reason};
     pub use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
+    pub use crate::types::retry_settings::{RetryChange, RetrySettings};
     pub use crate::types::targets::KeptRoute;
 }
 mod invariant;

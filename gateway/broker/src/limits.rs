@@ -90,6 +90,10 @@ pub const GROUP_GAP_MAX: u64 = 65_536;
 pub const GROUP_FAILED_MAX: usize = 500_000;
 /// Maximum number of consumer groups per vhost.
 pub const GROUPS_MAX: usize = 10_000;
+/// The highest delivery limit of a consumer group or webhook, and the most delays in its retry schedule.
+pub const RETRY_ATTEMPTS_MAX: u32 = 100;
+/// The longest delay in the retry schedule of a consumer group or webhook.
+pub const RETRY_DELAY_MS_MAX: u64 = 7 * 86_400_000;
 /// How long a consumer group keeps its own dead letters.
 pub(crate) const DEAD_LETTERS_AGE_MS_MAX: u64 = 30 * 86_400_000;
 /// The size of the dead letters that a consumer group keeps. Beyond it, the oldest are removed.

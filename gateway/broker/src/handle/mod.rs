@@ -5,6 +5,7 @@ mod admin;
 mod arguments;
 mod blob;
 mod connection;
+mod dead_letters;
 mod external;
 mod filtered_start;
 mod follower;
@@ -35,6 +36,7 @@ use std::task::Waker;
 use framegate_storage::{Epoch, Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
 
+pub use self::dead_letters::DeadLetters;
 use self::pending_call::PendingCall;
 use self::transfers::Metered;
 use crate::access::Principal;

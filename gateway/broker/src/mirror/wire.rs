@@ -67,6 +67,7 @@ impl Writer {
 }
 
 /// Reads a message. Each method returns `None` if its field is malformed.
+#[derive(Clone)]
 pub(super) struct Reader<'a> {
     message: &'a Bytes,
     rest: &'a [u8],

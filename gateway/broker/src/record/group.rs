@@ -218,6 +218,6 @@ fn decode_spec(f: &mut Fields<'_>) -> Result<(GroupSpec, u64), DecodeError> {
         jitter_percent: f.byte("jitter")?,
     };
     let start = GroupStart::Offset(Offset(floor));
-    let spec = GroupSpec { topic, name, start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms };
+    let spec = GroupSpec { start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms, ..GroupSpec::new(topic, name) };
     Ok((spec, floor))
 }

@@ -10,8 +10,9 @@ use super::time_shift::TimeShift;
 use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, RangeSet, State, TopicEntry, TopicState, index};
 use crate::limits::SEQ_STEP_AFTER_CRASH;
 use crate::record::{Body, Record, Settled};
+use crate::types::dead_letter_store::DeadLetter;
 use crate::types::definition::BindTarget;
-use crate::types::ids::{QueueId, Seq, TopicId};
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::Envelope;
 
 /// The location of a record in the log.
@@ -121,6 +122,13 @@ impl State {
                 };
                 let time_ms = envelope.time_ms;
                 let entry = TopicEntry { lsn: at.lsn.0, block, time_ms, offset: start, len: body.len() };
+                if let Some(recipient) = DeadLetter::resent_to(&envelope) {
+                    for group in self.groups_of(topic) {
+                        if let Some(other) = self.groups.get_mut(group).filter(|group| group.spec.name != *recipient) {
+                            other.settle(&[(offset.0, 1)], Settled::Acked);
+                        }
+                    }
+                }
                 self.topics.update(topic, |topic| topic.append(offset, entry, envelope));
             }
             Record::Retain { topic, first } => {
@@ -223,7 +231,7 @@ impl State {
                 self.delete_group(group_index(id));
                 self.groups_by_topic.insert((topic, group_index(id)));
                 self.groups.put(group_index(id), group);
-                self.skip_removed_events(id);
+                self.skip_hidden_events(id);
             }
             Record::DeleteGroup { id } => self.delete_group(group_index(id)),
             Record::GroupState { id, delivered_below, counts, settled, failed } => {
@@ -235,7 +243,7 @@ impl State {
                 if let Some(group) = self.group_mut(id) {
                     group.seek(floor);
                 }
-                self.skip_removed_events(id);
+                self.skip_hidden_events(id);
             }
             Record::SettleGroup { id, outcome, offsets } => {
                 if let Some(group) = self.group_mut(id) {
@@ -320,12 +328,19 @@ impl State {
         }
     }
 
-    /// Settles a group's removed events, so that each of its unsettled offsets has an event.
-    fn skip_removed_events(&mut self, id: QueueId) {
-        let topic = self.group(id).and_then(|group| self.topic(group.topic));
-        let removed = topic.and_then(|topic| topic.removed.as_deref()).map(RangeSet::to_seqs);
-        if let (Some(removed), Some(group)) = (removed, self.group_mut(id)) {
-            group.settle(removed.runs(), Settled::Acked);
+    /// Settles the offsets that a group must never get: those of removed events, and of copies resent to other groups.
+    fn skip_hidden_events(&mut self, id: QueueId) {
+        let Some((group, topic)) = self.group(id).and_then(|group| Some((group, self.topic(group.topic)?))) else {
+            return;
+        };
+        let mut skipped = topic.removed.as_deref().cloned().unwrap_or_default();
+        for offset in topic.resent_copies() {
+            if DeadLetter::resent_to(&topic.envelope(Offset(offset))) != Some(&group.spec.name) {
+                skipped.insert(offset, offset + 1);
+            }
+        }
+        if let Some(group) = self.group_mut(id) {
+            group.settle(skipped.to_seqs().runs(), Settled::Acked);
         }
     }
 

@@ -8,6 +8,7 @@ use super::runs::RangeSet;
 use super::table::GENERATION_STEP;
 use crate::limits::Limits;
 use crate::record::SeqSet;
+use crate::types::dead_letter_store::DeadLetter;
 use crate::types::definition::TopicSpec;
 use crate::types::ids::{Offset, TopicId};
 use crate::types::message::Envelope;
@@ -17,8 +18,8 @@ use crate::types::policy::TopicLimits;
 /// A topic's memory outside its `TopicState`: its entries in the table, the name index, the routing topology
 /// and the retention schedule, and the reference counts of its state and its name.
 const OVERHEAD_BYTES: usize = 208;
-/// The memory of one range of removed offsets.
-const REMOVED_RANGE_BYTES: usize = 32;
+/// The memory of one range of removed or resent offsets.
+const RANGE_BYTES: usize = 32;
 
 /// The 32-byte index entry of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +92,8 @@ pub(crate) struct TopicState {
     pub(crate) trimmed_at: Lsn,
     /// The offsets that clients have removed, above the newest one that retention has removed.
     pub(super) removed: Option<Box<RangeSet>>,
+    /// The offsets of the dead letters that were resent to one group, which no other reader may see.
+    resent: Option<Box<RangeSet>>,
     pub(super) envelopes: Envelopes,
 }
 
@@ -109,6 +112,7 @@ impl TopicState {
             trimmed_to: Lsn(0),
             trimmed_at: Lsn(0),
             removed: None,
+            resent: None,
             envelopes: Envelopes::default(),
         }
     }
@@ -164,8 +168,8 @@ impl TopicState {
     /// Returns the memory of the topic and its event index, in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
         let fixed = size_of::<Self>() + OVERHEAD_BYTES + self.spec.name.len().next_multiple_of(16);
-        let removed = self.removed.as_ref().map_or(0, |removed| removed.run_count() * REMOVED_RANGE_BYTES);
-        (fixed + removed) as u64 + self.entries.stored_bytes() + self.envelopes.stored_bytes()
+        let ranges: usize = self.removed.iter().chain(&self.resent).map(|set| set.run_count()).sum();
+        (fixed + ranges * RANGE_BYTES) as u64 + self.entries.stored_bytes() + self.envelopes.stored_bytes()
     }
 
     /// Whether the topic exceeds its size limit or its count limit.
@@ -192,6 +196,9 @@ impl TopicState {
         {
             self.envelopes.insert(offset.0, &envelope, &self.spec.name);
         }
+        if DeadLetter::resent_to(&envelope).is_some() {
+            self.resent.get_or_insert_default().insert(offset.0, offset.0 + 1);
+        }
         self.count += 1;
         self.bytes += u64::from(entry.len);
         self.entries.put(offset.0, entry);
@@ -202,16 +209,21 @@ impl TopicState {
         while let Some((number, entry)) = self.entries.at_or_after(0).filter(|(n, _)| *n < first.0) {
             self.count -= 1;
             self.bytes -= u64::from(entry.len);
-            self.trimmed_to = Lsn(entry.lsn);
-            self.trimmed_at = at;
+            // No subscriber misses a resent copy.
+            if self.published_at_or_after(number) == number {
+                self.trimmed_to = Lsn(entry.lsn);
+                self.trimmed_at = at;
+            }
             self.entries.take(number);
         }
         self.entries.shrink();
         self.envelopes.remove_below(first.0);
-        self.removed.take_if(|removed| {
-            removed.remove_below(first.0);
-            removed.len() == 0
-        });
+        for offsets in [&mut self.removed, &mut self.resent] {
+            offsets.take_if(|offsets| {
+                offsets.remove_below(first.0);
+                offsets.len() == 0
+            });
+        }
     }
 
     /// Removes the events at `offsets`. The others keep theirs.
@@ -232,9 +244,43 @@ impl TopicState {
         self.removed.as_ref().map_or(offset, |removed| removed.next_free(offset)) < self.entries.first()
     }
 
-    /// Returns the newest retained event and its offset.
+    /// Returns the first offset at or after `offset` that is not a resent copy's.
+    fn published_at_or_after(&self, offset: u64) -> u64 {
+        self.resent.as_ref().map_or(offset, |resent| resent.next_free(offset))
+    }
+
+    /// Returns the last offset below `end` that is not a resent copy's. Its event may have been removed.
+    pub(crate) fn published_below(&self, end: u64) -> Option<u64> {
+        let last = end.checked_sub(1)?;
+        self.resent.as_ref().map_or(Some(last), |resent| resent.previous_free(last))
+    }
+
+    /// Returns the first event at or after `offset` that subscribers may see.
+    pub(crate) fn next_event(&self, mut offset: u64) -> Option<(u64, &TopicEntry)> {
+        loop {
+            let (found, entry) = self.entries.at_or_after(offset)?;
+            offset = self.published_at_or_after(found);
+            if offset == found {
+                return Some((found, entry));
+            }
+        }
+    }
+
+    /// Iterates over the events below `end` that subscribers may see, newest first.
+    pub(crate) fn events_below(&self, end: u64) -> impl Iterator<Item = (u64, &TopicEntry)> {
+        let end = self.published_below(end.min(self.entries.next())).map_or(0, |last| last + 1);
+        self.entries.iter_below(end).filter(|(offset, _)| self.published_at_or_after(*offset) == *offset)
+    }
+
+    /// Iterates over the offsets of the resent copies.
+    pub(crate) fn resent_copies(&self) -> impl Iterator<Item = u64> {
+        let offsets = self.resent.iter().flat_map(|resent| resent.iter()).flat_map(|(first, end)| first..end);
+        offsets.filter(|offset| self.entries.get(*offset).is_some())
+    }
+
+    /// Returns the newest published event and its offset.
     pub(crate) fn newest(&self) -> Option<(u64, &TopicEntry)> {
-        self.entries.iter_below(u64::MAX).next()
+        self.events_below(u64::MAX).next()
     }
 
     /// Rebuilds an event's envelope.

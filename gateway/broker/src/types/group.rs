@@ -11,10 +11,12 @@ use framegate_frame::Frame;
 
 use crate::types::backlog::is_pattern;
 use crate::types::callback::DropGuard;
+use crate::types::dead_letter_store::StoredDeadLetters;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, ConsumerId, Offset};
 use crate::types::message::{Envelope, SharedEvent};
 use crate::types::name::Name;
+use crate::types::retry_settings::RetrySettings;
 
 /// A consumer group to declare. A redeclaration may differ only in `start`.
 ///
@@ -43,8 +45,12 @@ pub struct GroupSpec {
     pub distribution: Distribution,
     /// The retry policy for failed deliveries.
     pub retry: Retry,
+    /// A user's settings, which take precedence over `retry`.
+    #[doc(hidden)]
+    pub retry_settings: RetrySettings,
     /// The topic for events that are rejected, run out of attempts, or reach their topic's own age limit unsettled.
-    /// Without one they are dropped and counted, as are events that have been dead-lettered before.
+    /// Without one, a group with the default backoff keeps its failed events for an operator, and others drop and
+    /// count them. Events that have been dead-lettered before are not published again.
     pub dead_letter_topic: Option<Name>,
     /// The maximum age of an event, checked before each attempt. Older events, and events whose own TTL has
     /// elapsed, are skipped and counted.
@@ -65,6 +71,7 @@ impl GroupSpec {
             start: GroupStart::Latest,
             distribution: Distribution::LoadBalance,
             retry: Retry::default(),
+            retry_settings: RetrySettings::default(),
             dead_letter_topic: None,
             ttl_ms: None,
             lease_ms: None,
@@ -202,6 +209,14 @@ impl Retry {
     /// Unlimited retries without delay.
     pub const AT_ONCE: Self = Self { attempts_max: 0, base_ms: 0, max_ms: 0, jitter_percent: 0 };
 
+    /// Returns the policy for one attempt, counted from 1, of a group with these settings.
+    pub(crate) fn with_settings(self, settings: &RetrySettings, attempt: u32) -> Self {
+        let limited = Self { attempts_max: settings.attempts_max.unwrap_or(self.attempts_max), ..self };
+        let delays = settings.schedule_ms.as_deref().unwrap_or_default();
+        let delay = delays.get(attempt.saturating_sub(1) as usize).or(delays.last());
+        delay.map_or(limited, |ms| Self { base_ms: *ms, max_ms: *ms, ..limited })
+    }
+
     /// Returns the delay after the given attempt, counted from 1. `random` selects the jitter.
     pub(crate) fn wait_ms(&self, attempt: u32, random: u64) -> u64 {
         let doubled = 1_u64.checked_shl(attempt.saturating_sub(1)).unwrap_or(u64::MAX);
@@ -324,6 +339,9 @@ pub struct GroupInfo {
     pub blocked: BlockedKeys,
     /// Counts of events that left the group without an ack.
     pub counts: GroupCounts,
+    /// The dead letters that the group keeps, once it has had one. A mirror does not learn them.
+    #[doc(hidden)]
+    pub dead_letters: Option<StoredDeadLetters>,
     /// The members, oldest first.
     pub members: Vec<MemberInfo>,
 }
@@ -337,9 +355,9 @@ pub struct GroupCounts {
     pub skipped: u64,
     /// Events that expired.
     pub expired: u64,
-    /// Events sent to the dead-letter topic.
+    /// Events sent to the dead-letter topic, or kept as dead letters.
     pub dead_lettered: u64,
-    /// Events dropped because the group has no dead-letter topic.
+    /// Events dropped because the group has no place for dead letters.
     pub dropped: u64,
     /// Dead letters dropped because they failed again.
     pub dropped_nested: u64,

@@ -43,6 +43,7 @@ pub(crate) mod removal;
 pub(crate) mod reply_address;
 pub(crate) mod request;
 pub(crate) mod reserved_names;
+pub(crate) mod retry_settings;
 pub(crate) mod route;
 pub(crate) mod schedule;
 pub(crate) mod schema;

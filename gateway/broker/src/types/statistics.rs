@@ -135,6 +135,8 @@ pub struct GroupStats {
     pub consumers: u32,
     /// The age of the oldest unsettled event.
     pub oldest_age_ms: Option<u64>,
+    /// The dead letters that the group keeps.
+    pub dead_letters: u64,
     /// Whether the topic keeps events beyond the default retention, because the group has not settled them.
     pub is_beyond_retention: bool,
     /// The time since the last publish, delivery or acknowledgement.

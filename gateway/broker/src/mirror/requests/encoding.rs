@@ -29,6 +29,7 @@ use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, RequestId, Seq
 use crate::types::job_report::JobReport;
 use crate::types::message::{Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent};
 use crate::types::name::Name;
+use crate::types::retry_settings::RetrySettings;
 use crate::types::request::{
     Answer, CancelReason, Consume, Effect, Lease, Outcome, Publish, PublishKind, Published, QueueInfo, Reply,
     Settle,
@@ -159,11 +160,11 @@ structs! {
     Delivery { consumer, position, token, attempt, redelivered, envelope, frame, origin }
     Origin { vhost, name, id, seq }
     Settle { lease, outcome, answer; report: None, details: None }
-    GroupSpec { topic, name, start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms }
+    RetrySettings { attempts_max, schedule_ms, is_changed }
     Retry { attempts_max, base_ms, max_ms, jitter_percent }
     GroupInfo {
         spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members;
-        filter: None, blocked: BlockedKeys::default()
+        filter: None, dead_letters: None, blocked: BlockedKeys::default()
     }
     GroupCounts { lost, skipped, expired, dead_lettered, dropped, dropped_nested, damaged }
     MemberInfo { group, name, connection, consumer, label, user, since_ms, unacked, assigned, state }
@@ -212,6 +213,40 @@ enums! {
     Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered, 3 Ordered }
     KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
     MemberState { 0 Healthy, 1 Slow }
+}
+
+/// Takes the place of the tag of [`GroupStart`], so that a group without settings has the encoding of 0.1.4.
+const RETRY_SETTINGS_FOLLOW: u8 = 100;
+
+impl Field for GroupSpec {
+    fn write(&self, out: &mut Writer) {
+        let Self { topic, name, start, distribution, retry, retry_settings, dead_letter_topic, ttl_ms, lease_ms } = self;
+        topic.write(out);
+        name.write(out);
+        if !retry_settings.is_empty() {
+            RETRY_SETTINGS_FOLLOW.write(out);
+            retry_settings.write(out);
+        }
+        start.write(out);
+        distribution.write(out);
+        retry.write(out);
+        dead_letter_topic.write(out);
+        ttl_ms.write(out);
+        lease_ms.write(out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        let (topic, name) = Field::read(input)?;
+        let mut retry_settings = RetrySettings::default();
+        let mut ahead = input.clone();
+        if u8::read(&mut ahead)? == RETRY_SETTINGS_FOLLOW {
+            *input = ahead;
+            retry_settings = Field::read(input)?;
+        }
+        let ((start, distribution), retry) = Field::read(input)?;
+        let ((dead_letter_topic, ttl_ms), lease_ms) = Field::read(input)?;
+        Some(Self { topic, name, start, distribution, retry, retry_settings, dead_letter_topic, ttl_ms, lease_ms })
+    }
 }
 
 /// One message sets one option. Commands that a mirror does not support are written as a malformed message.

@@ -24,6 +24,7 @@ use crate::shard::ids::ConsumerKey;
 use crate::state::{GroupState, State, TopicState};
 use crate::types::ids::{Offset, QueueId, TopicId};
 use crate::types::name::Name;
+use crate::types::retry_settings::RetrySettings;
 
 /// All consumer groups of a shard.
 #[derive(Default)]
@@ -37,6 +38,8 @@ pub(crate) struct Groups {
     /// The filter of each filtered or ordered group that has had a member. An empty text accepts every event.
     filters: BTreeMap<QueueId, String>,
     filter_bytes: u64,
+    /// The settings of the groups that have any.
+    retry_settings: BTreeMap<QueueId, RetrySettings>,
 }
 
 impl Groups {
@@ -51,6 +54,7 @@ impl Groups {
 
     pub(crate) fn remove(&mut self, stored: &GroupState) {
         self.by_id.remove(&stored.id);
+        self.retry_settings.remove(&stored.id);
         self.filter_bytes -= self.filters.remove(&stored.id).map_or(0, |filter| filter.len() as u64);
         if let Some(ids) = self.by_topic.get_mut(&stored.topic) {
             ids.retain(|id| *id != stored.id);
@@ -84,6 +88,19 @@ impl Groups {
     pub(crate) fn set_filter(&mut self, id: QueueId, filter: String) {
         self.filter_bytes += filter.len() as u64;
         self.filter_bytes -= self.filters.insert(id, filter).map_or(0, |previous| previous.len() as u64);
+    }
+
+    pub(crate) fn retry_settings(&self, id: QueueId) -> &RetrySettings {
+        static NONE: RetrySettings = RetrySettings { attempts_max: None, schedule_ms: None, is_changed: false };
+        self.retry_settings.get(&id).unwrap_or(&NONE)
+    }
+
+    pub(crate) fn set_retry_settings(&mut self, id: QueueId, settings: RetrySettings) {
+        self.retry_settings.insert(id, settings);
+    }
+
+    pub(crate) fn retry_settings_bytes(&self) -> u64 {
+        self.retry_settings.len() as u64 * RetrySettings::BYTES_MAX
     }
 
     /// Returns the size of all groups' filters.

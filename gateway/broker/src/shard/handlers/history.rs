@@ -120,7 +120,7 @@ fn try_remove(shard: &mut Shard, removal: &PendingRemoval) -> Result<Attempt, Br
                 // A dead letter may have outlived its original, or that original's copy in a backlog.
                 (origin.id == source.0 && offsets.contains(Seq(origin.seq)))
                     || if source == id {
-                        request.offsets.is_none()
+                        request.offsets.as_ref().is_none_or(|offsets| offsets.contains(&Offset(origin.seq)))
                     } else {
                         envelope.key() == name.as_str() && originals.match_copy(body, None, envelope.time_ms)
                     }

@@ -12,13 +12,14 @@ use crate::types::name::Name;
 /// Larger definitions leave a quarter of the budget, so that they cannot lock ordinary ones out.
 const ORDINARY_BYTES_MAX: u64 = 8 * 1024;
 
-/// Returns the estimated memory of exchanges, bindings, queue arguments, the filters of groups and the subscriptions of
+/// Returns the estimated memory of exchanges, bindings, queue arguments, the settings of groups and the subscriptions of
 /// sessions.
 pub(super) fn definition_bytes(shard: &Shard) -> u64 {
     shard.topology.memory_bytes()
         + shard.sessions.memory_bytes()
         + shard.queues.argument_bytes()
         + shard.groups.filter_bytes()
+        + shard.groups.retry_settings_bytes()
         + shard.ctx.shared.arguments.bytes()
 }
 

@@ -12,6 +12,7 @@ use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
 use crate::shard::command::{MonitorRequest, TopicSlice};
 use crate::shard::queue::Queue;
 use crate::state::{GroupState, QueueState, TopicState};
+use crate::types::dead_letter_store::DeadLetterStore;
 use crate::types::error::Kind;
 use crate::types::ids::{Offset, Seq};
 use crate::types::name::Name;
@@ -211,6 +212,10 @@ fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
 }
 
 fn group_stats(shard: &Shard, group: &GroupState) -> Option<GroupStats> {
+    // Dead letters are no lag. They count for the group that gave up on them.
+    if DeadLetterStore::is_dead_topic(&group.spec.topic) {
+        return None;
+    }
     let queue = shard.queues.get(group.id)?;
     let topic = shard.log.logged().topic(group.topic)?;
     Some(GroupStats {
@@ -221,6 +226,7 @@ fn group_stats(shard: &Shard, group: &GroupState) -> Option<GroupStats> {
         unacked: queue.leased(),
         consumers: shard.consumers.active_count(group.id),
         oldest_age_ms: event_age_ms(shard, topic, group.floor()),
+        dead_letters: group::describe_dead_letters(shard, group).map_or(0, |stored| stored.count),
         is_beyond_retention: topic.is_beyond_defaults(
             group.floor(),
             &shard.ctx.shared.limits,

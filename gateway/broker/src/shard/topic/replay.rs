@@ -64,10 +64,10 @@ impl PageScan {
 fn head(topic: &TopicState, query: &PageQuery) -> Option<(Lsn, u64)> {
     let (offset, entry) = match query.last_events_at {
         Some(at) => {
-            let offset = topic.after(at).checked_sub(1)?;
+            let offset = topic.published_below(topic.after(at))?;
             (offset, topic.entries.get(offset)?)
         }
-        None => topic.entries.at_or_after(topic.after(query.after))?,
+        None => topic.next_event(topic.after(query.after))?,
     };
     (entry.lsn > query.after.0).then_some((Lsn(entry.lsn), offset))
 }
@@ -79,7 +79,7 @@ fn has_new_loss(topic: &TopicState, query: &PageQuery) -> bool {
 
 /// Returns the offset at which a history page must start to reach `end` within its limits.
 fn newest_page_start(topic: &TopicState, end: u64, events_max: u64) -> u64 {
-    let mut newest_first = topic.entries.iter_below(end).take(events_max as usize);
+    let mut newest_first = topic.events_below(end).take(events_max as usize);
     // A page's last event may exceed the byte limit, so it is not counted.
     let mut start = newest_first.next().map_or(end, |(offset, _)| offset);
     let mut bytes = 0;
@@ -201,7 +201,7 @@ impl<'a> ReplayPlanner<'a> {
             }
             bytes += entry.len as usize;
             events.push(self.stored_event(topic, offset, entry));
-            let next = topic.entries.at_or_after(offset + 1);
+            let next = topic.next_event(offset + 1);
             heads.extend(next.map(|(offset, entry)| Reverse((Lsn(entry.lsn), id, offset))));
         }
         Some(PageRead { events, page })
@@ -219,7 +219,8 @@ impl<'a> ReplayPlanner<'a> {
         };
         let mut events = Vec::new();
         let mut bytes = 0;
-        for (offset, entry) in topic.entries.iter_from(start).take_while(|(offset, _)| *offset < end) {
+        let retained = std::iter::successors(topic.next_event(start), |(offset, _)| topic.next_event(offset + 1));
+        for (offset, entry) in retained.take_while(|(offset, _)| *offset < end) {
             if entry.block == OPEN_BLOCK && events.is_empty() {
                 return None;
             }

@@ -99,7 +99,7 @@ impl StartSearch {
     pub(crate) fn advance(&mut self, log: &ShardLog) -> bool {
         let visible = self.visible;
         let before = |topic: &TopicState, offset: u64| {
-            let next = topic.entries.at_or_after(offset.max(topic.entries.first()));
+            let next = topic.next_event(offset.max(topic.entries.first()));
             next.map_or(visible, |(_, entry)| Lsn(entry.lsn - 1))
         };
         self.topics.visit(log.logged(), &mut |topic| {
@@ -114,7 +114,7 @@ impl StartSearch {
                     offset
                 }
                 FirstEvent::After(position) => topic.after(position),
-                FirstEvent::Last => topic.after(visible).saturating_sub(1),
+                FirstEvent::Last => topic.published_below(topic.after(visible)).unwrap_or(0),
                 FirstEvent::AmongLast(count) => return keep_newest(&mut self.newest, count, topic, visible),
             };
             self.before_first = self.before_first.min(before(topic, offset));
@@ -180,7 +180,7 @@ impl StartSearch {
 
 /// Adds a topic's events up to `visible` to the `count` newest ones.
 fn keep_newest(newest: &mut BinaryHeap<Reverse<u64>>, count: usize, topic: &TopicState, visible: Lsn) {
-    for (_, entry) in topic.entries.iter_below(topic.after(visible)) {
+    for (_, entry) in topic.events_below(topic.after(visible)) {
         newest.push(Reverse(entry.lsn));
         if newest.len() > count && newest.pop() == Some(Reverse(entry.lsn)) {
             return;

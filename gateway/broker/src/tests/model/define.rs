@@ -95,6 +95,7 @@ impl Model {
             Define::Group(spec) => self.declare_group(spec),
             Define::DeleteGroup { topic, group } => self.delete_group(topic, group),
             Define::SeekGroup { topic, group, to } => self.seek_group(topic, group, *to),
+            Define::GroupRetry { .. } => panic!("the driver changes no group's retries"),
             Define::ReplayGroup { .. } => panic!("the driver replays no group"),
             Define::DeleteTopic(name) if self.state.topics.contains_key(name) => {
                 self.drop_groups_of(name);

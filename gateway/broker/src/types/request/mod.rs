@@ -32,6 +32,7 @@ use crate::types::ids::{ConsumerId, PoolId, Seq, Token};
 use crate::types::job_report::JobReport;
 use crate::types::message::{DeathReason, Dedup, Keys};
 use crate::types::name::Name;
+use crate::types::retry_settings::RetryChange;
 use crate::types::targets::KeptRoute;
 
 /// A request to the broker. The requests of a batch are processed in order.
@@ -91,7 +92,7 @@ pub enum Request {
     /// | `Queue`, `QueuePassive` | [`Reply::Queue`] |
     /// | `Exchange`, `ExchangePassive` | [`Reply::Exchange`] |
     /// | `Topic` | [`Reply::Topic`] |
-    /// | `Group`, `SeekGroup`, `ReplayGroup` | [`Reply::Group`] |
+    /// | `Group`, `SeekGroup`, `ReplayGroup`, `GroupRetry` | [`Reply::Group`] |
     /// | `DeleteQueue`, `Purge`, `DeleteGroup` | [`Reply::Removed`] |
     /// | `DeleteExchange`, `DeleteTopic`, `Bind`, `Unbind` | [`Reply::Done`] |
     Define(Define),
@@ -473,6 +474,16 @@ pub enum Define {
         group: Name,
         /// The first event to deliver again.
         from: GroupStart,
+    },
+    /// Change a group's delivery limit or retry schedule.
+    #[doc(hidden)]
+    GroupRetry {
+        /// The topic name.
+        topic: Name,
+        /// The group name.
+        group: Name,
+        /// The settings to change.
+        change: RetryChange,
     },
 }
 

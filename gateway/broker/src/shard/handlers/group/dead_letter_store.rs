@@ -1,28 +1,72 @@
 //! Moves events into and within a group's [`DeadLetterStore`].
 
+use framegate_frame::Frame;
 use framegate_storage::BodyRef;
 use smallvec::smallvec;
 
 use super::definition::{find, insert};
-use crate::access::has_dead_letter_store;
+use super::topic_events::on_append;
+use crate::access::{has_dead_letter_store, is_private_group};
 use crate::limits::{DEAD_LETTERS_AGE_MS_MAX, DEAD_LETTERS_BYTES_MAX};
 use crate::metrics::Metrics;
-use crate::record::{Body, SeqSet};
+use crate::record::{Body, Record, SeqSet};
 use crate::shard::group::GroupView;
 use crate::shard::handlers::{Shard, publish, topic};
-use crate::state::TopicState;
+use crate::state::{GroupState, TopicState};
 use crate::topology::Targets;
-use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore};
+use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore, StoredDeadLetters};
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
-use crate::types::group::{Distribution, GroupSpec, GroupStart};
+use crate::types::group::{Distribution, GroupSpec, GroupStart, Retry};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::{DeathReason, Envelope, Origin};
 use crate::types::name::Name;
 
+/// Whether a group is one that users manage. It keeps its dead letters in a store, which goes when the group does. A
+/// protocol that gives a group a backoff, a dead-letter topic or a private name deals with its failures.
+pub(super) fn has_own_store(group: &GroupSpec) -> bool {
+    Retry { attempts_max: group.retry.attempts_max, ..Retry::default() } == group.retry
+        && group.dead_letter_topic.is_none()
+        && !is_private_group(&group.name)
+        && !has_dead_letter_store(&group.name)
+        && !DeadLetterStore::contains(&group.topic)
+}
+
 /// Returns the topics in which a group keeps the dead letters that have no other place.
-pub(crate) fn store_of(group: &GroupSpec) -> Option<DeadLetterStore> {
-    has_dead_letter_store(&group.name).then(|| DeadLetterStore::of(&group.name).ok())?
+pub(super) fn store_of(group: &GroupState) -> Option<DeadLetterStore> {
+    if has_dead_letter_store(&group.spec.name) {
+        DeadLetterStore::of(&group.spec.name).ok()
+    } else if has_own_store(&group.spec) {
+        DeadLetterStore::of_id(group.id)
+    } else {
+        DeadLetterStore::around(&group.spec.topic)
+    }
+}
+
+/// Whether a group gives up on an event that its members' protocols cannot carry, instead of waiting for another member.
+pub(crate) fn dead_letters_undeliverable(shard: &Shard, group: &GroupState) -> bool {
+    group.spec.dead_letter_topic.is_some()
+        || has_dead_letter_store(&group.spec.name)
+        || shard.groups.retry_settings(group.id).attempts_max.is_some()
+}
+
+/// Describes a group's dead letters, if it has ever kept one.
+pub(crate) fn describe_dead_letters(shard: &Shard, group: &GroupState) -> Option<StoredDeadLetters> {
+    if group.counts.dead_lettered == 0 || DeadLetterStore::contains(&group.spec.topic) {
+        return None;
+    }
+    let topic = store_of(group)?.dead;
+    let holder = find(shard, &group.vhost, &topic, &group.spec.name).ok()?;
+    let evicted = shard.log.logged().group(holder)?.counts.lost;
+    Some(StoredDeadLetters { topic, count: shard.log.message_count(holder), evicted })
+}
+
+/// Deletes the dead letters that are kept under a group's id.
+pub(super) fn delete(shard: &mut Shard, id: QueueId) {
+    let found = shard.log.logged().group(id).zip(DeadLetterStore::of_id(id));
+    if let Some(dead) = found.and_then(|(group, store)| Some(topic::find(shard, &group.vhost, &store.dead)?.id)) {
+        topic::remove(shard, dead);
+    }
 }
 
 /// Returns the origin and the envelope of a topic's event, or of its original if it is a copy in a store.
@@ -34,8 +78,8 @@ fn original_of(topic: &TopicState, offset: u64) -> (Origin, Envelope) {
     (origin, envelope)
 }
 
-/// Copies an event, whose body is cached, to the store: to its resent topic if the event is a dead letter, and otherwise
-/// to its dead topic. Fails if that topic cannot be created.
+/// Copies an event, whose body is cached, to the store's dead topic, or sends it again if it is there. Fails if a topic
+/// cannot be created.
 pub(super) fn append(
     shard: &mut Shard,
     id: QueueId,
@@ -62,6 +106,10 @@ pub(super) fn append(
     };
 
     let is_resend = spec.topic == store.dead;
+    if is_resend && !has_dead_letter_store(&spec.name) {
+        append_resent_copy(shard, TopicId(origin.id), envelope, &frame, body)?;
+        return Some(Ok(()));
+    }
     let target = if is_resend {
         TopicSpec { name: store.resent.clone(), age_ms_max: None, bytes_max: None }
     } else {
@@ -82,6 +130,17 @@ pub(super) fn append(
     Some(Ok(()))
 }
 
+/// Appends a dead letter to the topic that it came from. Only its group gets it, behind the events that are there.
+fn append_resent_copy(shard: &mut Shard, topic: TopicId, letter: Envelope, frame: &Frame, body: Body) -> Option<()> {
+    let offset = Offset(shard.log.logged().topic(topic)?.entries.next());
+    let deaths = letter.deaths.iter().cloned().map(DeadLetter::resent_entry).collect();
+    let envelope = Envelope { deaths, attempts: 0, time_ms: shard.ctx.now.wall_ms, ..letter };
+    let (lsn, _) = shard.log.write(Record::Append { topic, offset, envelope, body }, Some(frame), true);
+    shard.ctx.shared.messages.count_added(1);
+    on_append(shard, topic, offset, lsn, frame);
+    Some(())
+}
+
 /// Returns a topic of a store, which then has its copy of `group`.
 fn find_or_create(
     shard: &mut Shard,
@@ -92,12 +151,9 @@ fn find_or_create(
     let name = topic.name.clone();
     let id = topic::find_or_create_for_dead_letter(shard, vhost, topic)?;
     if find(shard, vhost, &name, &group.name).is_err() {
-        let mut spec =
-            GroupSpec { topic: name, start: GroupStart::Earliest, dead_letter_topic: None, ..group };
         // Dead letters are read in pages, whatever their keys.
-        if spec.distribution == Distribution::Ordered {
-            spec.distribution = Distribution::LoadBalance;
-        }
+        let distribution = Distribution::LoadBalance;
+        let spec = GroupSpec { topic: name, start: GroupStart::Earliest, distribution, dead_letter_topic: None, ..group };
         insert(shard, vhost, id, spec)?;
     }
     Ok(id)
@@ -113,7 +169,7 @@ pub(super) fn trim(shard: &mut Shard, id: QueueId, store: &DeadLetterStore) {
     }
 }
 
-/// Returns the copies that the stores of a topic's groups have of the events that `is_selected` accepts.
+/// Returns the dead letters of a topic's groups, also the resent ones, whose originals `is_selected` accepts.
 pub(crate) fn find_stored_copies(
     shard: &Shard,
     source: TopicId,
@@ -122,16 +178,17 @@ pub(crate) fn find_stored_copies(
     let groups = shard.groups.of_topic(source).iter().filter_map(|id| shard.log.logged().group(*id));
     // Removing events from a store does not concern its other topic.
     let groups = groups.filter(|group| !DeadLetterStore::contains(&group.spec.topic));
-    let stores = groups.filter_map(|group| Some((&group.vhost, store_of(&group.spec)?)));
+    let stores = groups.filter_map(|group| Some((&group.vhost, store_of(group)?)));
     let topics = stores.flat_map(|(vhost, store)| {
         [store.dead, store.resent].into_iter().filter_map(move |name| topic::find(shard, vhost, &name))
     });
-    let copies_in = |topic: &TopicState| {
-        let copies = topic.entries.iter().filter(|(offset, entry)| {
+    let copies_in = |topic: &TopicState, offsets: &mut dyn Iterator<Item = u64>| {
+        let copies = offsets.filter(|offset| {
             let (origin, envelope) = original_of(topic, *offset);
-            is_selected(&origin, &envelope, entry.body())
+            topic.entries.get(*offset).is_some_and(|entry| is_selected(&origin, &envelope, entry.body()))
         });
-        (topic.id, SeqSet::from_unsorted(copies.map(|(offset, _)| Seq(offset)).collect()))
+        (topic.id, SeqSet::from_unsorted(copies.map(Seq).collect()))
     };
-    topics.map(copies_in).collect()
+    let resent = shard.log.logged().topic(source).map(|topic| copies_in(topic, &mut topic.resent_copies()));
+    topics.map(|topic| copies_in(topic, &mut topic.entries.iter().map(|(offset, _)| offset))).chain(resent).collect()
 }

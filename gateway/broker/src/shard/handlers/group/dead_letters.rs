@@ -44,7 +44,7 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     if pending.is_empty() {
         return;
     }
-    let store = shard.log.logged().group(id).and_then(|group| store_of(&group.spec));
+    let store = shard.log.logged().group(id).and_then(store_of);
     let mut moved = SeqSet::default();
     let mut nested = SeqSet::default();
     let mut dropped = SeqSet::default();

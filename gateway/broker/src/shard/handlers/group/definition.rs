@@ -3,7 +3,7 @@
 use framegate_storage::Lsn;
 
 use super::query::info_reply;
-use super::{filter, pattern};
+use super::{dead_letter_store, filter, pattern, retry_settings};
 use crate::limits::GROUPS_MAX;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::group::GroupView;
@@ -41,6 +41,7 @@ pub(crate) fn declare(
         if let Some(existing) = shard.log.logged().group(id) {
             existing.spec.check_equal(&spec)?;
         }
+        shard.groups.retry_settings(id).admit(&spec.name, &spec.retry_settings)?;
         return Ok(info_reply(shard, id));
     }
     // The groups of a dead-letter store are part of the group that they serve.
@@ -50,6 +51,7 @@ pub(crate) fn declare(
         return Err(BrokerError::Limit { what: "groups per vhost", max: GROUPS_MAX as u64 });
     }
     quota::admit_group(shard, connection)?;
+    retry_settings::admit(shard, &spec, &spec.retry_settings)?;
 
     let topic = if is_pattern(&spec.topic) {
         pattern::create_backlog(shard, connection, vhost, &spec)?
@@ -65,14 +67,18 @@ pub(super) fn insert(
     shard: &mut Shard,
     vhost: &Name,
     topic: TopicId,
-    spec: GroupSpec,
+    mut spec: GroupSpec,
 ) -> Result<QueueId, BrokerError> {
+    let settings = std::mem::take(&mut spec.retry_settings);
     let floor = shard.log.logged().topic(topic).map_or(0, |topic| offset_at(topic, spec.start));
     let id = shard.log.logged().next_group().ok_or(define::IDS_EXHAUSTED)?;
     let spec = Box::new(GroupSpec { start: GroupStart::Offset(Offset(floor)), ..spec });
     let lsn = shard.log.append_synced(Record::DefineGroup { id, topic, vhost: vhost.clone(), spec, floor });
     // Older events may already be durable, but delivery waits until the group itself is.
     activate(shard, id, lsn);
+    // Release 0.1.4 deletes a group without its dead letters, and ids are used again.
+    dead_letter_store::delete(shard, id);
+    retry_settings::set(shard, id, settings)?;
     Ok(id)
 }
 
@@ -83,6 +89,7 @@ pub(crate) fn recover(shard: &mut Shard) {
         activate(shard, id, Lsn(0));
     }
     filter::recover(shard);
+    retry_settings::recover(shard);
 }
 
 /// Creates a group's in-memory state and schedules its stored retries.
@@ -124,6 +131,8 @@ pub(crate) fn on_topic_deleted(shard: &mut Shard, topic: TopicId) {
 fn deactivate(shard: &mut Shard, id: QueueId) {
     define::unregister(shard, id);
     filter::delete(shard, id);
+    retry_settings::delete(shard, id);
+    dead_letter_store::delete(shard, id);
     if let Some(stored) = shard.log.logged().group(id) {
         shard.groups.remove(stored);
     }

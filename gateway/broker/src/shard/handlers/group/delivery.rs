@@ -18,6 +18,7 @@ use crate::shard::group::{Assignment, Group, GroupView};
 use crate::shard::handlers::{Shard, memory, pull, reply, trace};
 use crate::shard::ids::{ConsumerKey, PullId};
 use crate::shard::log::QueueKind;
+use crate::types::dead_letter_store::DeadLetter;
 use crate::types::ids::{Offset, QueueId, Seq};
 use crate::types::message::{Delivery, Envelope, Origin};
 use crate::types::request::{Effect, Reply};
@@ -184,6 +185,8 @@ fn deliver(
     let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
     let is_pull = mode.is_some();
     let mode = shard.consumers.lease(key, mode, QueueKind::Group, &mut delivery, &mut shard.ctx)?;
+    // The lease has taken its offset from the origin, which may change only now.
+    DeadLetter::restore_resent(&mut delivery);
     take_offset(shard, id, key, offset);
     shard.bodies.mark_delivered(id, offset);
     trace::on_delivered(shard, id, Seq(offset), key.0);

@@ -10,11 +10,13 @@ mod members;
 mod ordering;
 mod pattern;
 mod query;
+mod retry_settings;
 mod settlement;
+mod stored_value;
 mod topic_events;
 
 pub(crate) use bodies::on_bodies_discarded;
-pub(crate) use dead_letter_store::{find_stored_copies, store_of};
+pub(crate) use dead_letter_store::{dead_letters_undeliverable, describe_dead_letters, find_stored_copies};
 pub(crate) use dead_letters::{dead_letter, dead_letter_expired};
 pub(crate) use definition::{declare, delete, on_topic_deleted, recover, replay, seek};
 pub(crate) use delivery::{dispatch, write_delivery_mark};
@@ -23,5 +25,6 @@ pub(crate) use pattern::{backlogs_of, missed_backlogs, source_of};
 #[cfg(test)]
 pub(crate) use query::check_invariants;
 pub(crate) use query::{describe, list, presence};
+pub(crate) use retry_settings::change_retry;
 pub(crate) use settlement::{on_retry_timer, refuse, retry, settle, undo_delivery};
 pub(crate) use topic_events::{on_append, on_durable, on_removal, on_retention};

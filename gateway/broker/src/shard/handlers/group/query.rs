@@ -1,5 +1,6 @@
 //! Read-only queries on consumer groups and their members.
 
+use super::dead_letter_store::describe_dead_letters;
 use super::definition::find;
 use super::pattern::source_of;
 use crate::shard::handlers::{Shard, not_found, topic};
@@ -59,6 +60,7 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
         paused: group.is_paused(stored, shard.ctx.shared.is_index_full()),
         blocked: group.blocked_keys(stored, shard.ctx.now),
         counts: stored.counts,
+        dead_letters: describe_dead_letters(shard, stored),
         members: member_infos(shard, id),
     })
 }

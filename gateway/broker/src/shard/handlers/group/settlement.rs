@@ -46,6 +46,7 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
 /// Counts a failed delivery of each event, and retries it or, after its last attempt, dead-letters it.
 pub(crate) fn retry(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay: RetryDelay) {
     let Some(stored) = shard.log.logged().group(id) else { return };
+    let settings = shard.groups.retry_settings(id).clone();
     let Some((group, queue)) =
         shard.groups.get_mut(id).zip(shard.queues.get_mut(id)).invariant("a stored group is active")
     else {
@@ -54,7 +55,7 @@ pub(crate) fn retry(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay: RetryD
     let mut failed = Vec::new();
     let mut exhausted = SeqSet::default();
     for Seq(offset) in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {
-        let Some(due_ms) = delay.next_attempt_ms(stored, offset, shard.ctx.now) else {
+        let Some(due_ms) = delay.next_attempt_ms(stored, &settings, offset, shard.ctx.now) else {
             exhausted.push(Seq(offset));
             continue;
         };

@@ -19,6 +19,10 @@ pub(crate) fn on_append(shard: &mut Shard, topic: TopicId, offset: Offset, lsn: 
         return;
     }
     for &id in ids {
+        // A resent copy is settled for all groups but one.
+        if !shard.log.logged().group(id).is_some_and(|group| group.is_unsettled(offset.0)) {
+            continue;
+        }
         if let Some(queue) = shard.queues.get_mut(id) {
             queue.activity.count_published(&shard.ctx);
         }
