@@ -1,9 +1,8 @@
 //! Creates a consumer group when its first member joins, with the same options for each of our own interfaces.
-//!
-//! Such a group has no attempt limit. Its delivery pauses 65,536 events after the oldest unsettled one.
 
 use std::mem::discriminant;
 
+use framegate_broker::internal::RetrySettings;
 use framegate_broker::{
     BrokerError, Define, Distribution, GroupSpec, GroupStart, KeySource, Kind, Name, Query, Reply, Request,
     Retry,
@@ -29,6 +28,8 @@ pub struct WantedGroup {
     pub filter: String,
     /// Whether the member's events are settled as soon as they are sent.
     pub is_auto_ack: bool,
+    /// The delivery limit and retry schedule. An absent one accepts an existing group's.
+    pub retry: RetrySettings,
 }
 
 impl WantedGroup {
@@ -41,8 +42,9 @@ impl WantedGroup {
     /// Returns the request that creates the group, or `None` if it exists.
     ///
     /// # Errors
-    /// `Inequivalent` if the existing group has a different distribution, which includes one without a filter if
-    /// this member has one. `Invalid` for automatic acks in an ordered group. Also any error of the lookup but `NotFound`.
+    /// `Inequivalent` if the existing group has other retry settings or another distribution, which includes one without
+    /// a filter if this member has one. `Invalid` for automatic acks in an ordered group. Also any error of the
+    /// lookup but `NotFound`.
     pub fn define_if_missing(
         &self,
         result: Result<Reply, BrokerError>,
@@ -58,6 +60,7 @@ impl WantedGroup {
             }
             Err(error) => return Err(error),
         };
+        info.spec.retry_settings.admit(&self.name, &self.retry)?;
         let current = &info.spec.distribution;
         match &self.distribution {
             _ if !self.filter.is_empty()
@@ -70,8 +73,8 @@ impl WantedGroup {
                     kind: Kind::Group,
                     name: self.name.clone(),
                     argument: "distribution".to_owned(),
-                    current: distribution_name(current).to_owned(),
-                    given: distribution_name(requested).to_owned(),
+                    current: current.as_str().to_owned(),
+                    given: requested.as_str().to_owned(),
                 })
             }
             _ => self.check_acks(current).map(|()| None),
@@ -95,8 +98,8 @@ impl WantedGroup {
         GroupSpec {
             start: self.start,
             distribution: self.distribution.clone().unwrap_or(default),
-            // The group has no dead-letter topic, so a limit would discard events.
             retry: Retry { attempts_max: 0, ..Retry::default() },
+            retry_settings: self.retry.clone(),
             lease_ms: Some(LEASE_MS),
             ..GroupSpec::new(self.topic.clone(), self.name.clone())
         }
@@ -120,13 +123,4 @@ pub fn parse_distribution(
         Some("sticky") => Distribution::Sticky(KeySource::Attribute(Name::from_static(PARTITION_KEY))),
         Some(_) => return Err("balanced, sticky, ordered or filtered"),
     }))
-}
-
-fn distribution_name(distribution: &Distribution) -> &'static str {
-    match distribution {
-        Distribution::LoadBalance => "balanced",
-        Distribution::Sticky(_) => "sticky",
-        Distribution::Filtered => "filtered",
-        Distribution::Ordered => "ordered",
-    }
 }

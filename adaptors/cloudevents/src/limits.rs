@@ -115,10 +115,6 @@ pub(crate) const WEBHOOK_BATCH_MAX: u32 = 1000;
 pub(crate) const WEBHOOK_BATCH_BYTES: usize = 256 * 1024;
 /// The longest wait for a webhook batch to fill.
 pub(crate) const WEBHOOK_BATCH_WAIT_MAX: Duration = Duration::from_secs(60);
-/// The most delivery attempts per event that a webhook can ask for.
-pub(crate) const WEBHOOK_ATTEMPTS_MAX: u32 = 100;
-/// The longest delay in a webhook's retry schedule.
-pub(crate) const WEBHOOK_WAIT_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// The longest delay that a receiver's `Retry-After` header can ask for.
 pub(crate) const WEBHOOK_RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// The timeout of a webhook's validation handshake.
@@ -127,8 +123,6 @@ pub(crate) const WEBHOOK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const WEBHOOK_HISTORY_MAX: usize = 100;
 /// How long a replaced webhook secret still signs requests.
 pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
-/// Internal: the dead letters that a resend moves at once.
-pub(crate) const WEBHOOK_RESEND_BATCH: u32 = 100;
 /// Internal: the wait before subscriptions are loaded again after an error.
 pub(crate) const WEBHOOK_LOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Internal: how long a request waits for subscriptions to be loaded or written.

@@ -32,6 +32,7 @@ pub mod internal {
     pub use crate::model::problem::RecentProblem;
     pub use crate::schema_compiler::SCHEMA_COMPILER;
     pub use crate::schema_compiler::keywords::schema_warnings;
+    pub use crate::vhost::group_dead_letters::DeadLetterPage;
     pub use crate::vhost::search::{Found, MessageSource};
 }
 mod lists;

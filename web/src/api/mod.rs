@@ -6,6 +6,7 @@
 mod clients;
 mod exchanges;
 mod filter;
+mod groups;
 mod identity;
 mod input;
 mod inspector;
@@ -73,6 +74,7 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(schedules::routes())
         .merge(exchanges::routes())
         .merge(topics::routes())
+        .merge(groups::routes())
         .merge(retained::routes())
         .merge(routes::routes())
         .merge(clients::routes())

@@ -1,4 +1,4 @@
-//! Manages topics and their consumer groups.
+//! Manages topics.
 //!
 //! A vhost is *large* if it has more than 10,000 topics, unless `limits.topics_max` is 100,000 or less. Its lists are
 //! bounded. A page in the default order or by name is exact at any offset, and has at most 10,000 rows. A search
@@ -12,11 +12,10 @@
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
-use axum::routing::{get, post};
+use axum::routing::get;
 use framegate_adaptor_api::Warnings;
-use framegate_broker::internal::DeadLetterStore;
+use framegate_broker::Define;
 use framegate_broker::limits::TOPICS_LISTED_MAX;
-use framegate_broker::{Define, GroupStart, Offset};
 use framegate_management::{Error, Group, Topic, TopicList, TopicOrder, TopicQuery};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -30,9 +29,6 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/topics", get(list).post(declare))
         .route("/topics/{name}", get(show).patch(set_retention).delete(remove))
-        .route("/groups", get(groups))
-        .route("/topics/{name}/groups/{group}", get(show_group).delete(remove_group))
-        .route("/topics/{name}/groups/{group}/seek", post(seek))
 }
 
 async fn list(admin: Admin) -> ApiResult {
@@ -128,61 +124,4 @@ async fn set_retention(admin: Admin, Path(topic): Path<String>, bytes: Bytes) ->
 
 async fn remove(admin: Admin, Path(topic): Path<String>) -> ApiResult {
     Ok(Json::removed(&admin.vhost()?.define(Define::DeleteTopic(name(&topic)?)).await?))
-}
-
-async fn groups(admin: Admin) -> ApiResult {
-    let mut groups = admin.caller.groups(admin.scope()?.as_ref()).await?;
-    groups.retain(|group| admin.selects("topic", Some(&group.topic)));
-    // The list of webhooks already counts the dead letters that are being sent again.
-    groups.retain(|group| !DeadLetterStore::contains(&group.topic));
-    Listing::new("groups", &["topic", "name"]).respond(&admin.query, groups)
-}
-
-async fn show_group(admin: Admin, Path((topic, group)): Path<(String, String)>) -> ApiResult {
-    Ok(Json::ok(admin.vhost()?.group(&name(&topic)?, &name(&group)?).await?))
-}
-
-async fn remove_group(admin: Admin, Path((topic, group)): Path<(String, String)>) -> ApiResult {
-    let vhost = admin.vhost()?;
-    let topic = name(&topic)?;
-    let group = name(&group)?;
-    // The broker's deletion is idempotent, which would hide a typing error.
-    vhost.group(&topic, &group).await?;
-    vhost.define(Define::DeleteGroup { topic, group }).await?;
-    Ok(Json::empty())
-}
-
-/// A position in a topic, given by exactly one member.
-#[derive(Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Position"))]
-#[serde(deny_unknown_fields)]
-pub(super) struct SeekBody {
-    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["earliest", "latest"])))]
-    to: Option<String>,
-    offset: Option<u64>,
-    time_ms: Option<u64>,
-}
-
-impl SeekBody {
-    fn position(&self) -> Result<GroupStart, Error> {
-        match (self.to.as_deref(), self.offset, self.time_ms) {
-            (Some("earliest"), None, None) => Ok(GroupStart::Earliest),
-            (Some("latest"), None, None) => Ok(GroupStart::Latest),
-            (Some(to), None, None) => {
-                Err(Error::bad_request(format!("invalid to {to:?}: expected earliest or latest")))
-            }
-            (None, Some(offset), None) => Ok(GroupStart::Offset(Offset(offset))),
-            (None, None, Some(time_ms)) => Ok(GroupStart::Time(time_ms)),
-            _ => Err(Error::bad_request("expected exactly one of to, offset and time_ms")),
-        }
-    }
-}
-
-async fn seek(admin: Admin, Path((topic, group)): Path<(String, String)>, bytes: Bytes) -> ApiResult {
-    let vhost = admin.vhost()?;
-    let topic = name(&topic)?;
-    let group = name(&group)?;
-    let to = body::<SeekBody>(&bytes)?.position()?;
-    vhost.define(Define::SeekGroup { topic: topic.clone(), group: group.clone(), to }).await?;
-    Ok(Json::ok(vhost.group(&topic, &group).await?))
 }

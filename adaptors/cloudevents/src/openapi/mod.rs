@@ -21,6 +21,8 @@ use crate::limits::{
 use crate::settings::Settings;
 use crate::ws;
 
+const MAX_ATTEMPTS: &str = "The group's delivery limit, after which an event becomes a dead letter";
+const SCHEDULE: &str = "The group's delays between attempts, in milliseconds; the last one repeats";
 const EPHEMERAL: &str = "Sends the events only to current subscribers, without storing them";
 const RETAIN: &str = "Makes each event its topic's retained message, or clears that if the event has no data";
 const DESCRIPTION: &str = "CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket. A topic is created by the first publish or subscription \
@@ -209,6 +211,8 @@ fn poll_group() -> Operation {
         .path("topic", "The topic or pattern; escaping slashes is optional", schemas::pattern())
         .required_query("group", "The consumer group, created if it does not exist", schemas::name())
         .query("member", "Member name; a sticky group assigns keys by this name", schemas::name())
+        .query("maxAttempts", MAX_ATTEMPTS, schemas::max_attempts())
+        .query("scheduleMs", SCHEDULE, schemas::retry_schedule())
         .query(
             "from",
             "Start position of a new group; only `latest` for a pattern",
@@ -296,6 +300,8 @@ fn source(operation: Operation) -> Operation {
         .query("queue", "A queue to consume instead of topics", schemas::name())
         .query("group", "A consumer group to join; requires exactly one topic or pattern", schemas::name())
         .query("member", "Name of the member", schemas::name())
+        .query("maxAttempts", MAX_ATTEMPTS, schemas::max_attempts())
+        .query("scheduleMs", SCHEDULE, schemas::retry_schedule())
         .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "ordered", "filtered"]))
         .query("from", "Start position of a subscription or a new group; a group takes neither a cursor nor `last_per_topic`", from)
         .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))

@@ -3,6 +3,7 @@
 //! The server does not validate with them. `tests/interop/openapi` checks that they match its behavior.
 
 use framegate_adaptor_api::openapi::{closed, number, one_of, or_null, schema, time};
+use framegate_broker::limits::{RETRY_ATTEMPTS_MAX, RETRY_DELAY_MS_MAX};
 use serde_json::{Value, json};
 
 use crate::limits::{ACK_WAIT, DELAY_MAX, FILTER_DEPTH_MAX, FILTERS_MAX, POLL_EVENTS_MAX};
@@ -32,6 +33,14 @@ pub(crate) fn topic() -> Value {
 pub(crate) fn pattern() -> Value {
     let word = "(?:[*#]|[^\\u0000-\\u001f\\u007f-\\u009f*#.]*)";
     json!({"type": "string", "minLength": 1, "maxLength": NAME_BYTES_MAX, "pattern": format!("^{word}(?:\\.{word})*$")})
+}
+
+pub(crate) fn max_attempts() -> Value {
+    number(1, RETRY_ATTEMPTS_MAX.into())
+}
+
+pub(crate) fn retry_schedule() -> Value {
+    json!({"type": "array", "minItems": 1, "maxItems": RETRY_ATTEMPTS_MAX, "items": number(1, RETRY_DELAY_MS_MAX)})
 }
 
 pub(crate) fn routing_key() -> Value {

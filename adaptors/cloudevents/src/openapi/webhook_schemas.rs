@@ -1,12 +1,13 @@
 //! JSON Schemas of webhook subscriptions.
 
 use framegate_adaptor_api::openapi::{closed, nullable, number, one_of, schema, time};
+use framegate_broker::limits::RETRY_DELAY_MS_MAX;
 use serde_json::{Value, json};
 
 use super::schemas::{accept, pattern, start_position, topic};
 use crate::limits::{
-    WEBHOOK_ATTEMPTS_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX,
-    WEBHOOK_HEADERS_MAX, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX, WEBHOOK_WAIT_MAX,
+    WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX, WEBHOOK_HEADERS_MAX,
+    WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX,
 };
 
 /// `whsec_` followed by 24 to 64 bytes in base64, or `whsk_` followed by 32 bytes.
@@ -86,15 +87,12 @@ fn spec_properties() -> Value {
         "propertyNames": {"pattern": "^[!#$%&'*+.^_`|~0-9A-Za-z-]+$"},
         "additionalProperties": {"type": "string", "pattern": "^[ -~]*$", "maxLength": 4096},
     });
-    let wait = WEBHOOK_WAIT_MAX.as_millis() as u64;
-    let schedule =
-        json!({"type": "array", "minItems": 1, "maxItems": WEBHOOK_ATTEMPTS_MAX, "items": number(1, wait)});
     let mut retry = json!({
-        "maxAttempts": number(1, WEBHOOK_ATTEMPTS_MAX.into()),
-        "scheduleMs": schedule,
+        "maxAttempts": super::schemas::max_attempts(),
+        "scheduleMs": super::schemas::retry_schedule(),
         "clientErrors": one_of(&["reject", "retry"]),
     });
-    retry["maxAgeMs"] = nullable(json!({"maxAgeMs": number(1, 10 * wait)}))["maxAgeMs"].clone();
+    retry["maxAgeMs"] = nullable(json!({"maxAgeMs": number(1, 10 * RETRY_DELAY_MS_MAX)}))["maxAgeMs"].clone();
     let encoding = one_of(&["percent", "none"]);
     let method = json!({"enum": ["POST", null]});
     let mut properties = json!({

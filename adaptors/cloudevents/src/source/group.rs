@@ -8,6 +8,8 @@ use std::sync::Arc;
 use framegate_adaptor_api::internal::{WantedGroup, parse_distribution};
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Client, Egress, HttpContext};
+use framegate_broker::internal::RetrySettings;
+use framegate_broker::limits::RETRY_ATTEMPTS_MAX;
 use framegate_broker::{BrokerError, Envelope, Filter, GroupStart, Member, Name, Offset, Origin};
 use framegate_frame::Frame;
 
@@ -33,7 +35,8 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Parses the parameters `group`, `member`, `from` and `distribution`, and notes whether `ack` is `auto`.
+    /// Parses the parameters `group`, `member`, `from`, `distribution`, `maxAttempts` and `scheduleMs`, and notes
+    /// whether `ack` is `auto`.
     pub(crate) fn read(topic: &str, query: &Query, filters: Filters) -> Result<Self, Problem> {
         let invalid = |name, detail| Err(Problem::at(Location::Query(name), detail));
         let Some(group) = query.get("group") else { return invalid("group", "is missing") };
@@ -49,7 +52,15 @@ impl Membership {
         let topic = Name::topic_or_pattern(topic)?;
         let name = Name::declared(group)?;
         let is_auto_ack = query.get("ack") == Some("auto");
-        let group = WantedGroup { topic, name, start, distribution, filter: filters.describe(), is_auto_ack };
+        let group = WantedGroup {
+            topic,
+            name,
+            start,
+            distribution,
+            filter: filters.describe(),
+            is_auto_ack,
+            retry: retry_settings(query)?,
+        };
         Ok(Self { group, member, filters })
     }
 
@@ -67,6 +78,16 @@ impl Membership {
         });
         Member { name: self.member.clone(), filter, ..Member::of(self.group.name.clone()) }
     }
+}
+
+/// Parses `maxAttempts`, and `scheduleMs`, which may be repeated or separate its delays with commas.
+fn retry_settings(query: &Query) -> Result<RetrySettings, Problem> {
+    let attempts_max = query.number("maxAttempts", 1, RETRY_ATTEMPTS_MAX.into())?;
+    let delays = query.all("scheduleMs").flat_map(|list| list.split(',')).map(str::parse);
+    let delays: Vec<u64> = delays
+        .collect::<Result<_, _>>()
+        .map_err(|_| query.invalid("scheduleMs", "delays in milliseconds, such as 1000,30000"))?;
+    Ok(RetrySettings::new(attempts_max, (!delays.is_empty()).then_some(delays))?)
 }
 
 /// A member's filters, which the broker evaluates when it assigns an event.

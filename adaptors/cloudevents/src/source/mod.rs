@@ -28,7 +28,9 @@ impl Source {
     /// Returns an option that `is_set` but has no effect on this source, and the reason.
     pub(crate) fn find_unused(&self, is_set: impl Fn(&str) -> bool) -> Option<(&'static str, &'static str)> {
         let (names, reason): (&[_], _) = match self {
-            Self::Topics(..) => (&["member", "distribution"], "requires a group"),
+            Self::Topics(..) => {
+                (&["member", "distribution", "maxAttempts", "scheduleMs"], "requires a group")
+            }
             Self::Leased(Leased::Group(_)) => {
                 (&["since", "rewind", "after", "slow", "buffer"], "applies to topics, not to groups")
             }
@@ -37,6 +39,8 @@ impl Source {
                     "group",
                     "member",
                     "distribution",
+                    "maxAttempts",
+                    "scheduleMs",
                     "filter",
                     "from",
                     "since",

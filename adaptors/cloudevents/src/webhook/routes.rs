@@ -349,7 +349,9 @@ impl Routes {
                 || may_read(&client.principal, &client.vhost, &record.spec.config.topic, &event.envelope)
         };
         let dead_letters = self.webhooks.dead_letters(record)?;
-        let page = dead_letters.read(page.from, page.max, &codec, is_visible).await?;
+        let page =
+            super::dead_letters::read(&dead_letters, &record.id, (page.from, page.max), &codec, is_visible)
+                .await?;
         let body =
             serde_json::to_vec(&page).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
         Ok(typed_response("application/json", body))

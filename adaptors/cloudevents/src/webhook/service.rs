@@ -9,7 +9,7 @@ use framegate_adaptor_api::state::StatusLists;
 use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::WebhookStatus;
-use framegate_broker::internal::DeadLetterStore;
+use framegate_broker::internal::{DeadLetterStore, DeadLetters};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
 use futures_util::future::BoxFuture;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::dead_letters::{Counts, DeadLetters, count_all};
+use super::dead_letters::{Counts, count_all};
 use super::delivery::Dispatcher;
 use super::history::History;
 use super::record::{Record, Status, is_webhook_group};
@@ -200,7 +200,14 @@ impl Webhooks {
     }
 
     pub(super) fn dead_letters(&self, record: &Record) -> Result<DeadLetters, BrokerError> {
-        DeadLetters::new(self.client(), record)
+        let http = &self.context.http;
+        let group = record.group_name()?;
+        Ok(DeadLetters::new(
+            http.broker.clone(),
+            http.vhost.clone(),
+            DeadLetterStore::of(&group)?.dead,
+            group,
+        ))
     }
 
     /// Makes a subscription's dead letters pending again, and returns their number.
@@ -210,7 +217,6 @@ impl Webhooks {
             return Err(Problem::new(409, "disabled", detail));
         }
         let dead_letters = self.dead_letters(record)?;
-        // Counting first leaves out the events that fail again meanwhile.
         let total = dead_letters.count().await?;
         if total == 0 {
             return Ok(0);

@@ -9,6 +9,7 @@ use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::webhook::{Secret, Sink};
 use framegate_broker::external::patterns_overlap;
 use framegate_broker::internal::is_pattern;
+use framegate_broker::limits::{RETRY_ATTEMPTS_MAX, RETRY_DELAY_MS_MAX};
 use framegate_broker::{Access, BrokerError, GroupStart, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,8 +20,8 @@ use crate::event::{HeaderEncoding, Location};
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::limits::{
-    WEBHOOK_ATTEMPTS_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX,
-    WEBHOOK_HEADERS_MAX, WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX, WEBHOOK_WAIT_MAX,
+    WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX, WEBHOOK_HEADERS_MAX,
+    WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX,
 };
 use crate::settings::{WebhookSettings, explain_refusal};
 use crate::source::group::{START_POSITIONS, parse_start};
@@ -338,16 +339,15 @@ impl Spec {
                 || invalid_member(member, &format!("has invalid value {value}: expected {from} to {to}"));
             if (from..=to).contains(&value) { Ok(()) } else { Err(detail()) }
         };
-        let wait = WEBHOOK_WAIT_MAX.as_millis() as u64;
         range("maxBatch", self.batch_max.into(), 1, WEBHOOK_BATCH_MAX.into())?;
         range("maxWaitMs", self.batch_wait_ms, 0, WEBHOOK_BATCH_WAIT_MAX.as_millis() as u64)?;
         range("maxInflight", self.inflight_max.into(), 1, WEBHOOK_INFLIGHT_MAX.into())?;
         range("rate", self.rate.unwrap_or(1).into(), 1, 1_000_000)?;
-        range("retry/maxAttempts", self.retry.attempts_max.into(), 1, WEBHOOK_ATTEMPTS_MAX.into())?;
-        range("retry/maxAgeMs", self.retry.age_ms_max.unwrap_or(1), 1, 10 * wait)?;
-        range("retry/scheduleMs", self.retry.schedule_ms.len() as u64, 1, WEBHOOK_ATTEMPTS_MAX.into())?;
+        range("retry/maxAttempts", self.retry.attempts_max.into(), 1, RETRY_ATTEMPTS_MAX.into())?;
+        range("retry/maxAgeMs", self.retry.age_ms_max.unwrap_or(1), 1, 10 * RETRY_DELAY_MS_MAX)?;
+        range("retry/scheduleMs", self.retry.schedule_ms.len() as u64, 1, RETRY_ATTEMPTS_MAX.into())?;
         for ms in &self.retry.schedule_ms {
-            range("retry/scheduleMs", *ms, 1, wait)?;
+            range("retry/scheduleMs", *ms, 1, RETRY_DELAY_MS_MAX)?;
         }
         Ok(())
     }

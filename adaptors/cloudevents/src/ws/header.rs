@@ -19,7 +19,7 @@ const OPERATIONS: &[(&str, &[&str])] = &[
     ("request", &["topic", "event", "timeout", "accept"]),
     ("subscribe", &[
         "sub", "topic", "queue", "mode", "group", "member", "distribution", "from", "after", "filters", "slow",
-        "buffer", "ack", "credit", "encoding", "accept", "presence", "markReplayed",
+        "buffer", "ack", "credit", "encoding", "accept", "presence", "markReplayed", "maxAttempts", "scheduleMs",
     ]),
     ("unsubscribe", &["sub"]),
     ("pause", &["sub"]),
@@ -33,7 +33,7 @@ const OPERATIONS: &[(&str, &[&str])] = &[
 ];
 
 /// More than any operation has, so a longer list has an unknown or repeated name among these.
-const NAMES_MAX: usize = 20;
+const NAMES_MAX: usize = 24;
 
 #[derive(Debug, Default)]
 pub(super) struct Header<'a> {

@@ -126,6 +126,8 @@ pub(super) struct Members<'a> {
     pub(super) group: Option<String>,
     pub(super) member: Option<String>,
     pub(super) distribution: Option<String>,
+    pub(super) max_attempts: Option<u64>,
+    pub(super) schedule_ms: Option<Vec<u64>>,
     pub(super) slow: Option<String>,
     pub(super) buffer: Option<u64>,
     #[serde(borrow)]

@@ -38,6 +38,13 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
                 ("group", members.group),
                 ("member", members.member),
                 ("distribution", members.distribution),
+                ("maxAttempts", members.max_attempts.map(|max| max.to_string())),
+                (
+                    "scheduleMs",
+                    members
+                        .schedule_ms
+                        .map(|delays| Vec::from_iter(delays.iter().map(u64::to_string)).join(",")),
+                ),
                 ("ack", members.ack),
                 ("from", members.from.map(position_text).transpose()?),
             ]);

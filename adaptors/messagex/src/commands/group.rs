@@ -2,6 +2,7 @@
 
 use framegate_adaptor_api::internal::{WantedGroup, parse_distribution};
 use framegate_adaptor_api::session::Held;
+use framegate_broker::internal::RetrySettings;
 use framegate_broker::{BrokerError, Consume, Member, Name, Reply};
 
 use super::Call;
@@ -44,7 +45,16 @@ impl Handler {
             let given = truncated(text.unwrap_or_default());
             Failure::field("distribution", format_args!("must be {expected}, not '{given}'"))
         })?;
+        let schedule = payload.raw(Key::ScheduleMs).unwrap_or("null");
+        let schedule_ms = serde_json::from_str(schedule).map_err(|_| {
+            let given = truncated(schedule);
+            Failure::field(
+                "scheduleMs",
+                format_args!("must be an array of delays in milliseconds, not {given}"),
+            )
+        })?;
         let group = WantedGroup {
+            retry: RetrySettings::new(payload.integer(Key::MaxAttempts).map(i64::unsigned_abs), schedule_ms)?,
             topic: topic.clone(),
             name: name.clone(),
             start,

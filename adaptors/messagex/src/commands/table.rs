@@ -277,6 +277,13 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Filter, "filter", Kind::Any, OPTIONAL),
             field(Key::Distribution, "distribution", Kind::Name, OPTIONAL),
             field(Key::Member, "member", Kind::Name, OPTIONAL),
+            field(
+                Key::MaxAttempts,
+                "maxAttempts",
+                Kind::Integer(1, framegate_broker::limits::RETRY_ATTEMPTS_MAX as i64),
+                OPTIONAL,
+            ),
+            field(Key::ScheduleMs, "scheduleMs", Kind::Any, OPTIONAL),
             field(Key::ConsumerTag, "consumerTag", Kind::Name, OPTIONAL),
             field(Key::AutoAck, "autoAck", Kind::Flag, DEFAULT_FALSE).excluding(&[Key::Prefetch]),
             field(Key::Prefetch, "prefetch", Kind::Integer(0, 65_535), OPTIONAL),

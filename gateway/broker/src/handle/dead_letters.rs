@@ -31,7 +31,8 @@ impl DeadLetters {
     #[must_use]
     pub fn new(broker: Broker, vhost: Name, topic: Name, group: Name) -> Self {
         // With a protocol, a call counts as a client's, which must leave the storage's reserve.
-        let principal = Principal::internal(Name::from_static("framegate.dead-letters")).with_protocol("dead-letters");
+        let principal =
+            Principal::internal(Name::from_static("framegate.dead-letters")).with_protocol("dead-letters");
         Self { broker, principal, vhost, topic, group }
     }
 
@@ -44,7 +45,8 @@ impl DeadLetters {
     /// # Errors
     /// Returns the broker's error.
     pub async fn describe(&self) -> Result<Option<Box<GroupInfo>>, BrokerError> {
-        match self.broker.admin().queries(&self.principal, &self.vhost).group(&self.topic, &self.group).await {
+        match self.broker.admin().queries(&self.principal, &self.vhost).group(&self.topic, &self.group).await
+        {
             Ok(group) => Ok(Some(group)),
             Err(BrokerError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),

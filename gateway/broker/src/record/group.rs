@@ -218,6 +218,14 @@ fn decode_spec(f: &mut Fields<'_>) -> Result<(GroupSpec, u64), DecodeError> {
         jitter_percent: f.byte("jitter")?,
     };
     let start = GroupStart::Offset(Offset(floor));
-    let spec = GroupSpec { start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms, ..GroupSpec::new(topic, name) };
+    let spec = GroupSpec {
+        start,
+        distribution,
+        retry,
+        dead_letter_topic,
+        ttl_ms,
+        lease_ms,
+        ..GroupSpec::new(topic, name)
+    };
     Ok((spec, floor))
 }

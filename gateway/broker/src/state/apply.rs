@@ -124,7 +124,9 @@ impl State {
                 let entry = TopicEntry { lsn: at.lsn.0, block, time_ms, offset: start, len: body.len() };
                 if let Some(recipient) = DeadLetter::resent_to(&envelope) {
                     for group in self.groups_of(topic) {
-                        if let Some(other) = self.groups.get_mut(group).filter(|group| group.spec.name != *recipient) {
+                        if let Some(other) =
+                            self.groups.get_mut(group).filter(|group| group.spec.name != *recipient)
+                        {
                             other.settle(&[(offset.0, 1)], Settled::Acked);
                         }
                     }
@@ -330,7 +332,8 @@ impl State {
 
     /// Settles the offsets that a group must never get: those of removed events, and of copies resent to other groups.
     fn skip_hidden_events(&mut self, id: QueueId) {
-        let Some((group, topic)) = self.group(id).and_then(|group| Some((group, self.topic(group.topic)?))) else {
+        let Some((group, topic)) = self.group(id).and_then(|group| Some((group, self.topic(group.topic)?)))
+        else {
             return;
         };
         let mut skipped = topic.removed.as_deref().cloned().unwrap_or_default();

@@ -171,6 +171,19 @@ pub enum Distribution {
     Ordered,
 }
 
+impl Distribution {
+    /// Returns the name by which users choose it.
+    #[must_use]
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::LoadBalance => "balanced",
+            Self::Sticky(_) => "sticky",
+            Self::Filtered => "filtered",
+            Self::Ordered => "ordered",
+        }
+    }
+}
+
 /// The source of the key for sticky distribution.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeySource {

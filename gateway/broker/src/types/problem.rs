@@ -84,7 +84,7 @@ reasons! {
     MaxLength = "max_length", Discarded,
         "Add consumers, raise the length limit, or refuse new messages with the overflow reject-publish.";
     Rejected = "rejected", Discarded,
-        "Give the queue a dead-letter queue to keep rejected messages. A member of a consumer group must publish an event elsewhere before it rejects the event.";
+        "Give the queue a dead-letter queue to keep rejected messages.";
     DeliveryLimit = "delivery_limit", Discarded,
         "Find out why the consumer fails. A dead-letter queue keeps the messages that exceed the limit.";
     NoRoute = "no_route", Discarded,
@@ -115,6 +115,8 @@ reasons! {
         "Make the receiver answer with a status from 200 to 299. `framegate webhooks enable` resumes a disabled webhook.";
     WebhookDeadLetters = "webhook_dead_letters", Stuck,
         "Repair the receiver, and run `framegate webhooks resend`. `framegate webhooks discard` removes the dead letters.";
+    GroupDeadLetters = "group_dead_letters", Stuck,
+        "Repair the worker, and run `framegate groups resend`. `framegate groups discard` removes the dead letters.";
     StuckConsumer = "stuck_consumer", Stuck,
         "Make the consumer acknowledge its messages, or close its connection to requeue them.";
     PublishersBlocked = "publishers_blocked", Stuck,

@@ -96,5 +96,7 @@ fn check_ranges(attempts_max: Option<u64>, schedule_ms: Option<&[u64]>) -> Resul
     count("maximum number of attempts", attempts_max.unwrap_or(1))?;
     let Some(delays) = schedule_ms else { return Ok(()) };
     count("number of retry delays", delays.len() as u64)?;
-    delays.iter().try_for_each(|ms| check("retry delay", *ms, RETRY_DELAY_MS_MAX, "must be from 1 ms to 7 days"))
+    delays
+        .iter()
+        .try_for_each(|ms| check("retry delay", *ms, RETRY_DELAY_MS_MAX, "must be from 1 ms to 7 days"))
 }

@@ -1,12 +1,11 @@
-//! Queues, exchanges, bindings, topics, groups and policies.
+//! Queues, exchanges, bindings, topics and policies.
 
 use std::collections::BTreeMap;
 
 use framegate_broker::internal::{Losses, Reason};
 use framegate_broker::policy::{Applied, Policy};
 use framegate_broker::{
-    BindTarget, BindingInfo, ExchangeInfo, GroupCounts, GroupInfo, GroupStats, HeaderValue, Name, QueueInfo,
-    QueueStats, TopicStats,
+    BindTarget, BindingInfo, ExchangeInfo, HeaderValue, Name, QueueInfo, QueueStats, TopicStats,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -339,72 +338,6 @@ impl Topic {
             counts: Counts::published(stats.published),
             discarded: losses.discarded,
             refused: losses.refused,
-            rates: Rates::default(),
-        }
-    }
-}
-
-/// A consumer group of a topic.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct Group {
-    /// The group's vhost.
-    pub vhost: String,
-    /// The group's topic.
-    pub topic: String,
-    /// The group's name.
-    pub name: String,
-    /// The offset below which every event is settled.
-    pub offset: u64,
-    /// The number of unsettled events.
-    pub lag: u64,
-    /// Events that were delivered and are not settled yet.
-    pub unacked: u64,
-    /// Failed events that wait for a retry.
-    pub waiting: u64,
-    /// Whether deliveries are paused because an unsettled event is too far behind.
-    pub paused: bool,
-    /// The number of members.
-    pub members: u64,
-    /// The filter that all members share, as JSON text.
-    pub filter: Option<String>,
-    /// Events that the topic's own retention removed before the group had settled them.
-    #[serde(default)]
-    pub lost: u64,
-    /// The topic for events that run out of attempts.
-    pub dead_letter_topic: Option<String>,
-    /// The age of the oldest unsettled event.
-    pub oldest_age_ms: Option<u64>,
-    /// Event counts.
-    pub counts: Counts,
-    /// Event rates.
-    pub rates: Rates,
-    /// Events that were dead-lettered, dropped or lost before a member acknowledged them. Only
-    /// [`VhostAdmin::groups`](crate::VhostAdmin::groups) is certain to set it, because it is not serialized.
-    #[serde(skip)]
-    pub failed: u64,
-}
-
-impl Group {
-    pub(crate) fn new(vhost: &str, info: GroupInfo, stats: Option<&GroupStats>) -> Self {
-        let GroupCounts { lost, expired, dead_lettered, dropped, dropped_nested, damaged, .. } = info.counts;
-        Self {
-            vhost: vhost.to_owned(),
-            topic: info.spec.topic.to_string(),
-            name: info.spec.name.to_string(),
-            offset: info.floor.0,
-            failed: lost + expired + dead_lettered + dropped + dropped_nested + damaged,
-            lag: info.lag,
-            unacked: info.unacked,
-            waiting: info.waiting,
-            paused: info.paused,
-            members: info.members.len() as u64,
-            filter: info.filter,
-            lost,
-            dead_letter_topic: text(info.spec.dead_letter_topic),
-            oldest_age_ms: stats.and_then(|stats| stats.oldest_age_ms),
-            counts: stats.map(|stats| stats.traffic.into()).unwrap_or_default(),
             rates: Rates::default(),
         }
     }

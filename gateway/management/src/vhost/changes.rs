@@ -10,7 +10,10 @@ impl VhostAdmin {
     /// Declares, deletes, binds, unbinds, purges or repositions an object.
     pub async fn define(&self, define: Define) -> Result<Reply, Error> {
         self.caller.require(Role::Operator)?;
-        if let Define::DeleteGroup { topic, group } | Define::SeekGroup { topic, group, .. } = &define {
+        if let Define::DeleteGroup { topic, group }
+        | Define::SeekGroup { topic, group, .. }
+        | Define::GroupRetry { topic, group, .. } = &define
+        {
             Box::pin(self.refuse_webhook_group(topic, group)).await?;
         }
         let client = self.client.clone();
@@ -23,7 +26,7 @@ impl VhostAdmin {
     }
 
     /// Fails for the private group of an existing webhook, which records the events that the webhook is owed.
-    async fn refuse_webhook_group(&self, topic: &Name, group: &Name) -> Result<(), Error> {
+    pub(super) async fn refuse_webhook_group(&self, topic: &Name, group: &Name) -> Result<(), Error> {
         let Some(id) = group.as_str().strip_prefix("webhook-") else { return Ok(()) };
         let is_in_use = self
             .webhooks()
@@ -127,6 +130,7 @@ fn describe(define: &Define) -> Option<(&'static str, String)> {
         Define::Group(spec) => ("declare group", format!("{} of {}", spec.name, spec.topic)),
         Define::DeleteGroup { topic, group } => ("delete group", format!("{group} of {topic}")),
         Define::SeekGroup { topic, group, to } => ("seek group", format!("{group} of {topic} to {to:?}")),
+        Define::GroupRetry { topic, group, .. } => ("change group", format!("{group} of {topic}")),
         Define::ReplayGroup { topic, group, from } => {
             ("replay group", format!("{group} of {topic} from {from:?}"))
         }

@@ -2,6 +2,7 @@
 
 mod changes;
 mod dead_letters;
+pub(crate) mod group_dead_letters;
 mod history;
 mod jobs;
 mod messages;

@@ -52,9 +52,9 @@ impl VhostAdmin {
         let now_ms = now_ms();
         problems.extend(blocked_publishers(vhost, &self.client.broker.admin().alarms(), now_ms));
         let mut groups = self.summary().await?.groups;
-        groups.retain(|group| group.is_beyond_retention);
         groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
-        problems.extend(groups.iter().take(STUCK_LISTED_MAX).map(|group| beyond_retention(group, now_ms)));
+        let behind = groups.iter().filter(|group| group.is_beyond_retention);
+        problems.extend(behind.take(STUCK_LISTED_MAX).map(|group| beyond_retention(group, now_ms)));
 
         let webhooks = self.webhooks().await;
         let owners = by_group(&webhooks);
@@ -69,6 +69,9 @@ impl VhostAdmin {
                 }
             }
         }
+        groups.retain(|group| group.dead_letters > 0 && !owners.contains_key(group.name.as_str()));
+        groups.sort_by_key(|group| std::cmp::Reverse(group.dead_letters));
+        problems.extend(groups.iter().take(STUCK_LISTED_MAX).map(|group| group_dead_letters(group, now_ms)));
         let keeping = webhooks.iter().filter_map(|webhook| dead_letters(vhost, webhook, now_ms));
         problems.extend(keeping.take(STUCK_LISTED_MAX));
         let failing = webhooks.iter().filter_map(|webhook| failing_webhook(vhost, webhook, now_ms));
@@ -152,6 +155,12 @@ fn beyond_retention(group: &GroupStats, now_ms: u64) -> RecentProblem {
         count: group.lag,
         ..RecentProblem::current(&group.vhost, Reason::BeyondRetention, Place::Group, &group.name, now_ms)
     }
+}
+
+fn group_dead_letters(group: &GroupStats, now_ms: u64) -> RecentProblem {
+    let problem =
+        RecentProblem::current(&group.vhost, Reason::GroupDeadLetters, Place::Group, &group.name, now_ms);
+    RecentProblem { key: Some(group.topic.to_string()), count: group.dead_letters, ..problem }
 }
 
 fn dead_letters(vhost: &str, webhook: &WebhookStatus, now_ms: u64) -> Option<RecentProblem> {

@@ -53,6 +53,7 @@ const TOPIC_FAMILIES: &[Family<TopicStats>] = &[
 const GROUP_FAMILIES: &[Family<GroupStats>] = &[
     ("group_lag_events", Type::Gauge, "Events that the group has not settled", |g| g.lag),
     ("group_events_unacked", Type::Gauge, "Events delivered and not yet settled", |g| g.unacked),
+    ("group_dead_letters", Type::Gauge, "Dead letters that the group keeps", |g| g.dead_letters),
     ("group_consumers", Type::Gauge, "Members that events are pushed to", |g| g.consumers.into()),
     ("group_oldest_event_age_seconds", Type::Seconds, "Age of the oldest unsettled event", |g| {
         g.oldest_age_ms.unwrap_or(0)
@@ -79,6 +80,11 @@ pub(super) fn collect_totals(samples: &mut Samples, statistics: &Statistics) {
         ("messages_unacked", "Messages delivered and not yet settled, in all queues", sum(|q| q.unacked)),
         ("messages_delayed", "Messages that are not due yet, in all queues", sum(|q| q.delayed)),
         ("consumers", "Push consumers of all queues and groups", sum(|q| q.consumers.into()) + members),
+        (
+            "groups_dead_letters",
+            "Dead letters that consumer groups and webhooks keep",
+            groups.iter().map(|group| group.dead_letters).sum(),
+        ),
         ("groups_lag_events", "Unsettled events, summed over all consumer groups", lag),
         (
             "groups_beyond_retention",

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{boolean, count, properties, record};
 use crate::api::{
-    identity, input, inspector, job_model, jobs, messages, policies, schedules, status, topics,
+    groups, identity, input, inspector, job_model, jobs, messages, policies, schedules, status, topics,
 };
 
 /// Adds the schema of one type, and those of its members.
@@ -49,6 +49,7 @@ const RESPONSES: &[AddType] = types![
     status::Overview<'static>,
     status::Event<'static>,
     topics::TopicWithGroups,
+    groups::GroupDeadLetters<'static>,
 ];
 
 const REQUESTS: &[AddType] = types![
@@ -68,7 +69,8 @@ const REQUESTS: &[AddType] = types![
     messages::PublishBody,
     policies::LimitsBody,
     topics::RetentionBody,
-    topics::SeekBody,
+    groups::RetryBody,
+    groups::SeekBody,
 ];
 
 /// Returns the content of `schemas.json`: the schemas of the admin API, by name.
@@ -158,6 +160,7 @@ fn envelopes() -> Vec<(&'static str, Value)> {
         ("Taken", record(&[(list(schema("Message")), "messages"), (count(), "remaining")])),
         ("Moved", record(&[(count(), "moved remaining"), (or_null(text()), "stopped_by")])),
         ("MovedOne", record(&[(text(), "target")])),
+        ("Resent", record(&[(count(), "resent")])),
         ("Retried", record(&[(count(), "retried")])),
         ("Published", record(&[(boolean(), "routed"), (count(), "queues")])),
         ("Jobs", jobs),

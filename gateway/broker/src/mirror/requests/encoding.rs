@@ -29,11 +29,11 @@ use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, RequestId, Seq
 use crate::types::job_report::JobReport;
 use crate::types::message::{Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent};
 use crate::types::name::Name;
-use crate::types::retry_settings::RetrySettings;
 use crate::types::request::{
     Answer, CancelReason, Consume, Effect, Lease, Outcome, Publish, PublishKind, Published, QueueInfo, Reply,
     Settle,
 };
+use crate::types::retry_settings::RetrySettings;
 
 /// With the flag for a topic, these exchanges stand for [`PublishKind::Ephemeral`] and [`PublishKind::Retained`].
 const EPHEMERAL_EXCHANGE: &str = "amq.ephemeral";
@@ -220,7 +220,17 @@ const RETRY_SETTINGS_FOLLOW: u8 = 100;
 
 impl Field for GroupSpec {
     fn write(&self, out: &mut Writer) {
-        let Self { topic, name, start, distribution, retry, retry_settings, dead_letter_topic, ttl_ms, lease_ms } = self;
+        let Self {
+            topic,
+            name,
+            start,
+            distribution,
+            retry,
+            retry_settings,
+            dead_letter_topic,
+            ttl_ms,
+            lease_ms,
+        } = self;
         topic.write(out);
         name.write(out);
         if !retry_settings.is_empty() {
@@ -245,7 +255,17 @@ impl Field for GroupSpec {
         }
         let ((start, distribution), retry) = Field::read(input)?;
         let ((dead_letter_topic, ttl_ms), lease_ms) = Field::read(input)?;
-        Some(Self { topic, name, start, distribution, retry, retry_settings, dead_letter_topic, ttl_ms, lease_ms })
+        Some(Self {
+            topic,
+            name,
+            start,
+            distribution,
+            retry,
+            retry_settings,
+            dead_letter_topic,
+            ttl_ms,
+            lease_ms,
+        })
     }
 }
 

@@ -91,7 +91,8 @@ impl Groups {
     }
 
     pub(crate) fn retry_settings(&self, id: QueueId) -> &RetrySettings {
-        static NONE: RetrySettings = RetrySettings { attempts_max: None, schedule_ms: None, is_changed: false };
+        static NONE: RetrySettings =
+            RetrySettings { attempts_max: None, schedule_ms: None, is_changed: false };
         self.retry_settings.get(&id).unwrap_or(&NONE)
     }
 

@@ -23,7 +23,13 @@ pub(crate) enum RetryDelay {
 impl RetryDelay {
     /// Returns the broker time of an event's next attempt (0 for immediately), or `None` if no attempts
     /// remain.
-    pub(crate) fn next_attempt_ms(self, group: &GroupState, settings: &RetrySettings, offset: u64, now: Now) -> Option<u64> {
+    pub(crate) fn next_attempt_ms(
+        self,
+        group: &GroupState,
+        settings: &RetrySettings,
+        offset: u64,
+        now: Now,
+    ) -> Option<u64> {
         let attempts = group.attempts(offset).saturating_add(1);
         let policy = group.spec.retry.with_settings(settings, attempts);
         if policy.attempts_max != 0 && attempts >= policy.attempts_max {

@@ -130,7 +130,9 @@ fn apply(
         Define::Group(spec) => group::declare(shard, connection, vhost, spec),
         Define::DeleteGroup { topic, group } => group::delete(shard, vhost, &topic, &group),
         Define::SeekGroup { topic, group, to } => group::seek(shard, vhost, &topic, &group, to),
-        Define::GroupRetry { topic, group, change } => group::change_retry(shard, vhost, &topic, &group, change),
+        Define::GroupRetry { topic, group, change } => {
+            group::change_retry(shard, vhost, &topic, &group, change)
+        }
         Define::ReplayGroup { topic, group, from } => group::replay(shard, vhost, &topic, &group, from),
     }
 }

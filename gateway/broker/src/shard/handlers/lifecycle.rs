@@ -309,7 +309,11 @@ pub(super) fn unlock(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
 pub(super) fn pass_to_members(shard: &mut Shard, queue: QueueId, key: ConsumerKey, seqs: &SeqSet) -> bool {
     let stays = match shard.log.kind(queue) {
         Plain | Job | Session => false,
-        Group => shard.log.logged().group(queue).is_some_and(|stored| !group::dead_letters_undeliverable(shard, stored)),
+        Group => shard
+            .log
+            .logged()
+            .group(queue)
+            .is_some_and(|stored| !group::dead_letters_undeliverable(shard, stored)),
     };
     if stays {
         shard.consumers.note_refusal(key.0);

@@ -219,7 +219,8 @@ impl<'a> ReplayPlanner<'a> {
         };
         let mut events = Vec::new();
         let mut bytes = 0;
-        let retained = std::iter::successors(topic.next_event(start), |(offset, _)| topic.next_event(offset + 1));
+        let retained =
+            std::iter::successors(topic.next_event(start), |(offset, _)| topic.next_event(offset + 1));
         for (offset, entry) in retained.take_while(|(offset, _)| *offset < end) {
             if entry.block == OPEN_BLOCK && events.is_empty() {
                 return None;

@@ -64,7 +64,9 @@ pub(crate) fn describe_dead_letters(shard: &Shard, group: &GroupState) -> Option
 /// Deletes the dead letters that are kept under a group's id.
 pub(super) fn delete(shard: &mut Shard, id: QueueId) {
     let found = shard.log.logged().group(id).zip(DeadLetterStore::of_id(id));
-    if let Some(dead) = found.and_then(|(group, store)| Some(topic::find(shard, &group.vhost, &store.dead)?.id)) {
+    if let Some(dead) =
+        found.and_then(|(group, store)| Some(topic::find(shard, &group.vhost, &store.dead)?.id))
+    {
         topic::remove(shard, dead);
     }
 }
@@ -131,7 +133,13 @@ pub(super) fn append(
 }
 
 /// Appends a dead letter to the topic that it came from. Only its group gets it, behind the events that are there.
-fn append_resent_copy(shard: &mut Shard, topic: TopicId, letter: Envelope, frame: &Frame, body: Body) -> Option<()> {
+fn append_resent_copy(
+    shard: &mut Shard,
+    topic: TopicId,
+    letter: Envelope,
+    frame: &Frame,
+    body: Body,
+) -> Option<()> {
     let offset = Offset(shard.log.logged().topic(topic)?.entries.next());
     let deaths = letter.deaths.iter().cloned().map(DeadLetter::resent_entry).collect();
     let envelope = Envelope { deaths, attempts: 0, time_ms: shard.ctx.now.wall_ms, ..letter };
@@ -153,7 +161,13 @@ fn find_or_create(
     if find(shard, vhost, &name, &group.name).is_err() {
         // Dead letters are read in pages, whatever their keys.
         let distribution = Distribution::LoadBalance;
-        let spec = GroupSpec { topic: name, start: GroupStart::Earliest, distribution, dead_letter_topic: None, ..group };
+        let spec = GroupSpec {
+            topic: name,
+            start: GroupStart::Earliest,
+            distribution,
+            dead_letter_topic: None,
+            ..group
+        };
         insert(shard, vhost, id, spec)?;
     }
     Ok(id)
@@ -190,5 +204,8 @@ pub(crate) fn find_stored_copies(
         (topic.id, SeqSet::from_unsorted(copies.map(Seq).collect()))
     };
     let resent = shard.log.logged().topic(source).map(|topic| copies_in(topic, &mut topic.resent_copies()));
-    topics.map(|topic| copies_in(topic, &mut topic.entries.iter().map(|(offset, _)| offset))).chain(resent).collect()
+    topics
+        .map(|topic| copies_in(topic, &mut topic.entries.iter().map(|(offset, _)| offset)))
+        .chain(resent)
+        .collect()
 }

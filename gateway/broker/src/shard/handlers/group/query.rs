@@ -49,7 +49,11 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
     let stored = shard.log.logged().group(id)?;
     let group = shard.groups.get(id)?;
     Some(GroupInfo {
-        spec: GroupSpec { topic: source_of(shard, stored), ..stored.spec.clone() },
+        spec: GroupSpec {
+            topic: source_of(shard, stored),
+            retry_settings: shard.groups.retry_settings(id).clone(),
+            ..stored.spec.clone()
+        },
         filter: shard.groups.filter(id).filter(|filter| !filter.is_empty()).map(str::to_owned),
         floor: Offset(stored.floor()),
         settled_above: stored.settled().len(),

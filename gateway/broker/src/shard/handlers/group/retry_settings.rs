@@ -62,7 +62,9 @@ pub(crate) fn change_retry(
     change: RetryChange,
 ) -> Result<Reply, BrokerError> {
     let id = find(shard, vhost, topic, name)?;
-    let Some(spec) = shard.log.logged().group(id).map(|group| group.spec.clone()) else { return Ok(Reply::Done) };
+    let Some(spec) = shard.log.logged().group(id).map(|group| group.spec.clone()) else {
+        return Ok(Reply::Done);
+    };
     let settings = change.apply(shard.groups.retry_settings(id).clone());
     admit(shard, &spec, &settings)?;
     set(shard, id, settings)?;
@@ -91,7 +93,8 @@ mod tests {
     #[test]
     fn group_retry_format_1_loads_and_a_later_one_does_not() {
         let fixture = include_str!("../../../../../../tests/compat/formats/group-retry.json").trim_end();
-        let settings = RetrySettings { attempts_max: Some(5), schedule_ms: Some(vec![1000, 30_000]), is_changed: true };
+        let settings =
+            RetrySettings { attempts_max: Some(5), schedule_ms: Some(vec![1000, 30_000]), is_changed: true };
         assert_eq!(encode(&settings), fixture.as_bytes());
         assert_eq!(decode(fixture.as_bytes()), Some(settings));
         assert_eq!(decode(fixture.replace(":1,", ":2,").as_bytes()), None);

@@ -19,7 +19,12 @@ fn key(namespace: &'static str, group: &GroupState) -> ScopedKey {
     ScopedKey { vhost: group.vhost.clone(), namespace: Name::from_static(namespace), key: key.into() }
 }
 
-pub(super) fn put(shard: &mut Shard, namespace: &'static str, id: QueueId, value: &[u8]) -> Result<(), BrokerError> {
+pub(super) fn put(
+    shard: &mut Shard,
+    namespace: &'static str,
+    id: QueueId,
+    value: &[u8],
+) -> Result<(), BrokerError> {
     let Some(group) = shard.log.logged().group(id) else { return Ok(()) };
     let ScopedKey { vhost, namespace, key } = key(namespace, group);
     let mut batch = WriteBatch::new(vhost, namespace);
@@ -34,7 +39,9 @@ pub(super) fn put(shard: &mut Shard, namespace: &'static str, id: QueueId, value
 /// Deletes the value of a group that is being deleted.
 pub(super) fn delete(shard: &mut Shard, namespace: &'static str, id: QueueId) {
     let state = shard.log.logged();
-    if let Some(key) = state.group(id).map(|group| key(namespace, group)).filter(|key| state.kv.id(key).is_some()) {
+    if let Some(key) =
+        state.group(id).map(|group| key(namespace, group)).filter(|key| state.kv.id(key).is_some())
+    {
         kv::write(shard, KvWrite { key, value: None }, None);
     }
 }
@@ -46,7 +53,8 @@ pub(super) fn recover(
     is_owner: impl Fn(&&GroupState) -> bool,
 ) -> Vec<(QueueId, ScopedKey, Option<Frame>)> {
     let state = shard.log.logged();
-    let ids: BTreeMap<_, _> = state.groups().filter(is_owner).map(|group| (key(namespace, group), group.id)).collect();
+    let ids: BTreeMap<_, _> =
+        state.groups().filter(is_owner).map(|group| (key(namespace, group), group.id)).collect();
     let values: Vec<_> = state.kv.iter().filter(|value| value.key.namespace == namespace).cloned().collect();
     let mut found = Vec::new();
     for value in values {
