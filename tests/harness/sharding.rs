@@ -28,6 +28,7 @@ pub fn check_vhost_selection(gateway: &Gateway, name: &str) {
     check_logins(gateway, name);
     check_requests(gateway, name);
     check_jobs(gateway, name);
+    check_v1_jobs(gateway, name);
     check_failed_login(gateway, name);
 }
 
@@ -54,6 +55,32 @@ fn check_jobs(gateway: &Gateway, name: &str) {
         assert_eq!(jobs.get(&format!("{path}?vhost={vhost}"))["job"]["data"], vhost);
     }
     assert_eq!(jobs.fetch(&format!("{path}?vhost=nope")).status, 404);
+}
+
+/// Uses the same job id, idempotency key and schedule name in both vhosts.
+fn check_v1_jobs(gateway: &Gateway, name: &str) {
+    let name = format!("{name}-v1");
+    let http = gateway.http().header("Idempotency-Key", "k");
+    let vhosts = ["%2F", "billing"];
+    for vhost in vhosts {
+        for is_retry in [false, true] {
+            let job = json!({"id": name, "data": vhost, "delay": 3_600_000});
+            assert_eq!(
+                http.post(&format!("/v1/queues/{name}/jobs?vhost={vhost}"), job)["duplicate"],
+                is_retry
+            );
+        }
+        http.put(&format!("/v1/schedules/{name}?vhost={vhost}"), json!({"queue": name, "every": 3_600_000}));
+    }
+    for vhost in vhosts {
+        let job = format!("/v1/jobs/{name}?vhost={vhost}");
+        http.ok(&format!("PATCH {job}"), &json!({"delay": 0}));
+        let event = http.get(&format!("/v1/queues/{name}/events?wait=10&vhost={vhost}"))[0].take();
+        let ack = json!({"id": event["framegateackid"], "result": event["data"]});
+        http.post(&format!("/v1/acks?vhost={vhost}"), json!({"acks": [ack]}));
+        assert_eq!(http.get(&format!("{job}&wait=10"))["result"], vhost);
+        http.delete(&format!("/v1/schedules/{name}?vhost={vhost}"));
+    }
 }
 
 fn check_failed_login(gateway: &Gateway, user: &str) {

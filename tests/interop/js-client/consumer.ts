@@ -43,7 +43,12 @@ seen.push((await client.history<Chat>("rooms.a", { limit: 1 })).events[0]?.data?
 const { events } = await client.history("rooms.a", { from: "latest", filter: { exact: { type: "chat" } } });
 await client.history("rooms.a", { from: "latest", before: events[0]?.framegateoffset });
 seen.push((await client.presence("rooms.a")).users?.[0]?.connections);
+const { id } = await client.jobs.add("jobs", { text: "hello" }, { runAt: new Date(), idempotencyKey: "k" });
+seen.push((await client.jobs.get<Chat>(id)).data?.text, await client.jobs.wait<number>(id, { timeout: 1000 }));
+seen.push((await client.schedules.set("daily", { queue: "jobs", cron: "@daily", job: { data: 1 } })).nextRunAt);
 
+// @ts-expect-error A schedule needs `cron` or `every`.
+await client.schedules.set("daily", { queue: "jobs" });
 // @ts-expect-error There is no such transport.
 new Client({ transport: "polling" });
 // @ts-expect-error The data has no such member.

@@ -8,6 +8,7 @@ import { checkFallback } from "./fallback.mjs";
 import { checkFaults, checkRenewal } from "./faults.mjs";
 import { checkFrameworks } from "./frameworks.mjs";
 import { checkIntegers } from "./integers.mjs";
+import { checkJobCalls } from "./job_calls.mjs";
 import { checkJobs, checkLongJob } from "./jobs.mjs";
 import { checkLogins } from "./logins.mjs";
 import { checkLongOrderedHandler, checkOrdered } from "./ordered.mjs";
@@ -47,6 +48,7 @@ async function checkApi() {
     await checkIntegers(context, transport);
   }
   await checkCalls(context);
+  await checkJobCalls(context);
   await checkPackage(context);
 }
 

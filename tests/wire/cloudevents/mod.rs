@@ -3,6 +3,7 @@
 mod attributes;
 mod conventions;
 mod groups;
+mod jobs;
 mod pattern_groups;
 mod polling;
 mod publishing;

@@ -59,6 +59,7 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("bunqueue/http", &[Jobs], &[Jobs], bunqueue_http),
     Publisher::new("bunqueue/tcp", &[Jobs], &[Jobs], bunqueue_tcp),
     Publisher::new("cloudevents/http", ANY, &[Topic], cloudevents_http).deduplicating(),
+    Publisher::new("cloudevents/jobs", &[Jobs], &[Jobs], cloudevents_jobs),
     Publisher::new("cloudevents/websocket", &[Topic], &[Topic], cloudevents_websocket).deduplicating(),
     Publisher::new("eventmesh/http", &[Topic], &[Topic], eventmesh_http),
     Publisher::new("eventmesh/tcp", &[Topic], &[Topic], eventmesh_tcp),
@@ -144,6 +145,16 @@ fn bunqueue_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> 
 fn cloudevents_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let collection = if place.is_topic() { "topics" } else { "queues" };
     login.http("http").try_ok(&format!("POST /v1/{collection}/{}/events", place.name), &event(id)).map(drop)
+}
+
+/// Sends each job twice, with one key.
+fn cloudevents_jobs(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let client = login.http("http").header("Idempotency-Key", &id.0.to_string());
+    let add = || client.try_ok(&format!("POST /v1/queues/{}/jobs", place.name), &json!({"data": id.body()}));
+    add()?;
+    // The first response has confirmed the job, whatever becomes of the retry.
+    let _ = add();
+    Ok(())
 }
 
 fn cloudevents_websocket(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

@@ -141,6 +141,34 @@ fn jobs_are_added_retried_and_removed() {
 }
 
 #[test]
+fn jobs_are_rescheduled_awaited_cancelled_and_scheduled() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    let add = "jobs add mail [1,2,3] --each --delay 1d --attempts 1 --idempotency-key k";
+    let added = cli.ok(add);
+    assert_eq!(cli.ok(add), added);
+    let ids: Vec<&str> = added.lines().collect();
+    cli.fails(&format!("jobs wait {} --timeout 0", ids[0]), 1, "is still delayed");
+    cli.fails(&format!("jobs reschedule {}", ids[0]), 2, "--delay");
+    cli.ok(&format!("jobs reschedule {} --delay 0", ids[0]));
+    cli.ok(&format!("jobs reschedule {} --at 2000-01-01T00:00:00Z", ids[1]));
+    cli.ok(&format!("jobs cancel {}", ids[2]));
+    cli.prints("jobs", "mail 2 0 0 0 0 0 0 false");
+
+    let events = gateway.http().get("/v1/queues/mail/events");
+    let ack = json!({"id": events[0]["framegateackid"], "result": {"n": u64::MAX}});
+    let nack = json!({"id": events[1]["framegateackid"], "error": "no mailbox"});
+    gateway.http().post("/v1/acks", json!({"acks": [ack], "nacks": [nack]}));
+    assert_eq!(cli.ok(&format!("jobs wait {}", ids[0])).trim(), r#"{"n":18446744073709551615}"#);
+    cli.fails(&format!("jobs wait {}", ids[1]), 1, "has failed: no mailbox");
+    cli.fails(&format!("jobs cancel {}", ids[0]), 1, "is completed");
+
+    cli.ok("schedules add daily mail {} --cron @daily --timezone Asia/Tokyo --job-name digest");
+    cli.prints("schedules show daily", "time zone Asia/Tokyo");
+    cli.fails("schedules add daily mail", 2, "--cron");
+}
+
+#[test]
 fn json_bodies_may_start_with_a_byte_order_mark() {
     let gateway = Gateway::start();
     for (listener, path, body) in [
