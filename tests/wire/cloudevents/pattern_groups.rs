@@ -34,6 +34,12 @@ fn lag(gateway: &Gateway) -> Value {
     gateway.admin().get(GROUP)["lag"].take()
 }
 
+fn wait_for_no_topics(gateway: &Gateway) {
+    wait_until("idle topics to be deleted", || {
+        (gateway.admin().get("/topics")["topics"] == json!([])).then_some(())
+    });
+}
+
 #[test]
 fn members_on_every_transport_share_the_events_of_new_topics() {
     let gateway = start("", "");
@@ -77,9 +83,7 @@ fn events_wait_through_a_kill_and_the_default_retention_until_they_are_erased() 
         publish(&gateway, tenant, data);
     }
     let gateway = gateway.kill_and_restart();
-    wait_until("the idle topics to be deleted", || {
-        (gateway.admin().get("/topics")["topics"] == json!([])).then_some(())
-    });
+    wait_for_no_topics(&gateway);
     assert_eq!(lag(&gateway), 3);
     gateway.http().delete("/v1/topics/tenants.erased.orders/history");
     gateway.http().expect(404, "DELETE /v1/topics/tenants.never.orders/history", &Value::Null);
@@ -127,6 +131,41 @@ fn groups_of_one_name_on_overlapping_patterns_have_their_own_events_and_filters(
     gateway.http().expect(409, "GET /v1/topics/tenants.%23/events?group=g", &Value::Null);
     assert_eq!(gateway.http().get(&format!("{paid}&wait=20"))[0]["id"], "paid");
     assert_eq!(take(&gateway, 2), ["tenants.a.orders new", "tenants.a.orders paid"]);
+}
+
+#[test]
+fn a_failed_event_holds_back_its_key_in_all_topics_until_it_is_a_dead_letter() {
+    let gateway = start("", "&distribution=ordered&maxAttempts=1");
+    for (tenant, key) in [("a", "k"), ("b", "k"), ("b", "other")] {
+        let event =
+            json!({"specversion": "1.0", "id": key, "source": tenant, "type": "t", "partitionkey": key});
+        gateway.http().publish(&format!("tenants.{tenant}.orders"), &event).expect_status(202);
+    }
+    let next = || gateway.http().get(&format!("{POLL}&max=1&wait=20"))[0].take();
+    let poison = next();
+    assert_eq!([&poison["source"], &next()["id"]], ["a", "other"]);
+    gateway.http().post("/v1/acks", json!({"nacks": [poison["framegateackid"]]}));
+    let second = next();
+    assert_eq!([&second["source"], &second["id"]], ["b", "k"]);
+    gateway.http().post("/v1/acks", json!({"acks": [second["framegateackid"]]}));
+
+    assert_eq!(gateway.admin().post(&format!("{GROUP}/dead-letters/resend"), Value::Null)["resent"], 1);
+    assert_eq!(next()["framegatetopic"], "tenants.a.orders");
+}
+
+#[test]
+fn erasing_a_topic_reaches_dead_letters_that_have_outlived_it() {
+    let gateway = start("[limits]\ntopic_age_ms_max = 1\ntopic_idle_ms = 1000\n", "");
+    for tenant in ["erased", "kept"] {
+        publish(&gateway, tenant, "1");
+        let id = gateway.http().get(&format!("{POLL}&wait=20"))[0]["framegateackid"].take();
+        gateway.http().post("/v1/acks", json!({"nacks": [{"id": id, "requeue": false}]}));
+    }
+    wait_for_no_topics(&gateway);
+    gateway.http().delete("/v1/topics/tenants.erased.orders/history");
+    let page = gateway.admin().get(&format!("{GROUP}/dead-letters"));
+    assert_eq!(page["count"], 1);
+    assert!(page.to_string().contains("tenants.kept.orders"), "{page}");
 }
 
 #[test]

@@ -261,6 +261,7 @@ fn nouns_add_show_and_delete_their_objects() {
     cli.ok("pub tenants.a 1");
     cli.prints("groups list tenants.#", "tenants.# g 0 1");
     cli.prints("groups show tenants.# g", "topic tenants.#");
+    assert!(cli.ok("sub tenants.# --group g --count 1").contains(r#""framegatetopic":"tenants.a""#));
     cli.ok("groups delete tenants.# g");
     assert_eq!(column(&cli.json("groups")["groups"], "topic"), ["orders"]);
     for line in ["peek orders", "purge orders", "queues show orders", "sub --queue orders"] {

@@ -88,10 +88,10 @@ fn try_remove(shard: &mut Shard, removal: &PendingRemoval) -> Result<Attempt, Br
         let reason = "is stored in an external engine, such as Kafka or RocketMQ; remove its events there";
         return Err(BrokerError::Invalid { what: "topic", value: name.to_string(), reason });
     }
-    // An idle topic may have been deleted while a group is still owed its events.
+    // An idle topic may have been deleted while a group still has its events.
     if request.offsets.is_none()
         && topic::find(shard, vhost, name).is_none()
-        && group::backlogs_of(shard, vhost, name).iter().any(|backlog| !all_copies(backlog, name).is_empty())
+        && has_copies(shard, vhost, name)
     {
         topic::find_or_create(shard, vhost, name)?;
     }
@@ -191,6 +191,15 @@ fn find_backlog_copies(
         (backlog.id, SeqSet::from_unsorted(copies))
     };
     group::backlogs_of(shard, &topic.vhost, &topic.spec.name).into_iter().map(copies_in).collect()
+}
+
+/// Returns whether a group on a pattern has an event of a topic, in its backlog or as a dead letter.
+fn has_copies(shard: &Shard, vhost: &Name, topic: &Name) -> bool {
+    group::backlogs_of(shard, vhost, topic).into_iter().any(|backlog| {
+        let dead_letters =
+            group::find_stored_copies(shard, backlog.id, |_, event, _| event.key() == topic.as_str());
+        !all_copies(backlog, topic).is_empty() || dead_letters.iter().any(|(_, offsets)| !offsets.is_empty())
+    })
 }
 
 /// Includes the copies that a group has kept for longer than the topic has kept their originals.
