@@ -105,6 +105,18 @@ async function checkTopicsAndJobs(ui, clients) {
     }
   });
 
+  await check("a group on a pattern is found and deleted under its pattern", async () => {
+    await clients.http("GET", "v1/topics/tenants.%23/events?group=invoicing");
+    await ui.navigate("Topics");
+    await ui.link("Consumer groups").click();
+    await ui.link("tenants.#").click();
+    await ui.expectRow("Consumer groups", { Group: "invoicing", Topic: "tenants.#" });
+    await ui.link("invoicing").click();
+    await ui.expectValue("Lag", "0");
+    await ui.act("Delete");
+    await ui.main.getByText("The first member of a group creates it.").waitFor();
+  });
+
   await check("one event is deleted from a topic, and then all of them", async () => {
     const history = async () =>
       (await clients.http("GET", "v1/topics/audit/history")).map(({ type }) => type);

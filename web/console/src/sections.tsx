@@ -21,7 +21,7 @@ import { RoutePage, RoutesPage } from "./pages/routes";
 import { SchedulePage } from "./pages/schedules";
 import { SchemaPage, SchemasPage } from "./pages/schemas";
 import { SessionsPage } from "./pages/sessions";
-import { TopicPage, TopicsPage } from "./pages/topics";
+import { PatternPage, TopicPage, TopicsPage } from "./pages/topics";
 import { UserPage, UsersPage } from "./pages/users";
 import { WebhookPage, WebhooksPage } from "./pages/webhooks";
 import { PlaygroundPage } from "./playground/page";
@@ -83,7 +83,8 @@ const SECTIONS: Section[] = [
     help: HELP.topics,
     pages: {
       topics: () => <TopicsPage />,
-      "topics/*": (name) => <TopicPage name={name} />,
+      "topics/*": (name) =>
+        /[*#]|^\$presence\./.test(name) ? <PatternPage pattern={name} /> : <TopicPage name={name} />,
       "topics/*/groups/*": (topic, name) => <GroupPage topic={topic} name={name} />,
       "topics/*/messages/*": (name, id) => <InspectorPage section="topics" name={name} id={id} />,
     },

@@ -1,4 +1,4 @@
-// The list of topics, and the page of one topic.
+// The list of topics, and the page of one topic or pattern.
 import type { JSX } from "preact";
 import { admin, path } from "../api/client";
 import { useHistory } from "../api/history";
@@ -131,6 +131,17 @@ function Activity({ topic }: { topic: Topic }): JSX.Element {
         />
       </Card>
     </>
+  );
+}
+
+/** A group may follow a pattern instead of a topic, so the links to its topic lead here. */
+export function PatternPage({ pattern }: { pattern: string }): JSX.Element {
+  return (
+    <Page title={pattern} parents={[["Topics", href(["topics"])]]} description="A pattern of topics.">
+      <Card title="Consumer groups">
+        <SubList {...GROUP_LIST} params={{ topic: pattern }} />
+      </Card>
+    </Page>
   );
 }
 
