@@ -2,6 +2,7 @@
 
 mod attributes;
 mod conventions;
+mod group_retries;
 mod groups;
 mod jobs;
 mod pattern_groups;

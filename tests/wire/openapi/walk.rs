@@ -83,6 +83,11 @@ impl Server {
         let messages = admin.get("/queues/q/messages")["messages"].take();
         let leased = root.get("/v1/queues/leased/events?lease=3600");
         root.get("/v1/topics/t/events?group=g");
+        root.post("/v1/topics/failed/events", json!("x"));
+        for group in ["resent", "discarded"] {
+            let events = root.get(&format!("/v1/topics/failed/events?group={group}&from=earliest&wait=20"));
+            root.post("/v1/acks", json!({"nacks": [{"id": events[0]["framegateackid"], "requeue": false}]}));
+        }
         mqtt::v5("device").stored().with_login("", "root").open(&gateway).disconnect();
 
         let jobs = gateway.http_on("bunqueue-http").token("root");

@@ -22,6 +22,7 @@ mod group_modes;
 mod group_orders;
 mod group_positions;
 mod group_refusals;
+mod group_retries;
 mod groups;
 mod ids;
 mod job_bulk;
