@@ -3,6 +3,7 @@
 //! A step may leave messages, links and limits in the pool, but deletes the other places that it creates.
 
 mod access;
+mod group_retries;
 mod names;
 mod ordered;
 mod pages;
@@ -47,6 +48,7 @@ pub(super) const STEPS: &[Step] = &[
     step("queue-beside-topic", 1, names::queue_beside_topic),
     step("queue-beside-stream", 1, names::queue_beside_stream),
     step("ordered-group", 1, ordered::wait_behind_keys),
+    step("group-dead-letters", 1, group_retries::resend_dead_letters),
     step("restricted-publish", 1, access::publish),
     step("restricted-read", 1, access::read),
     step("restricted-create", 1, access::create),
