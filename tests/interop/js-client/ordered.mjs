@@ -49,6 +49,26 @@ export async function checkOrdered(context, transport) {
     await isEmpty(s);
   });
 
+  await check("an event that always throws follows the group's schedule, and then releases its key", async (s) => {
+    const seen = [];
+    await publish(s, "a1", "a2");
+    const source = { ...sourceOf(s), maxAttempts: 2, scheduleMs: [1, 3_600_000] };
+    const handler = ({ data }) => {
+      seen.push(data);
+      if (data === "a1") throw new Error("always");
+    };
+    s.client().consume(source, handler);
+    await until(() => seen, ["a1", "a1", "a2"]);
+    await isEmpty(s);
+    assert.deepEqual([(await groupOf(s)).dead_letters, s.errors.splice(0).length], [1, 2]);
+
+    // The client's default delay of a second would bring a third attempt.
+    await s.server.admin("PATCH", `topics/${s.id}/groups/g`, { max_attempts: null });
+    await s.server.admin("POST", `topics/${s.id}/groups/g/dead-letters/resend`);
+    await until(async () => (await groupOf(s)).blocked[0]?.next_attempt_ms > Date.now() + 600_000, true);
+    assert.deepEqual([seen.length, s.errors.splice(0).length], [5, 2]);
+  });
+
   await check("after a reconnect, a key waits for its handler that still runs, and others do not", async (s) => {
     const [client, release, log] = [s.client(), gate(), []];
     await publish(s, "a1", "a2");

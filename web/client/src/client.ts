@@ -114,9 +114,11 @@ export class Client {
     const { from, filter, ...names } = knownOptions("source", source) as Source & SubscribeOptions;
     if (!names.queue && !names.group) throw invalid("source", source, "{queue} or {topic, group}");
     this.#checkOptions("source", source);
-    const { concurrency = 1, retryDelay = 1000, onError } = this.#checkOptions("consume", options);
+    // A group has its own retry schedule.
+    const delay = names.group ? undefined : 1000;
+    const { concurrency = 1, retryDelay = delay, onError } = this.#checkOptions("consume", options);
     checkRange("concurrency", concurrency, 1, 1000);
-    checkRange("retryDelay", retryDelay, 0, 86_400_000);
+    checkRange("retryDelay", retryDelay ?? 0, 0, 86_400_000);
     return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
   }
 

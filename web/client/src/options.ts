@@ -18,7 +18,7 @@ const NAMES = {
   ],
   backoff: ["min", "max"],
   subscribe: ["from", "filter", "onLoss", "onPresence", "onError", "end", "onEnd"],
-  source: ["queue", "topic", "group", "from", "member", "distribution", "filter", "accept", "lease"],
+  source: ["queue", "topic", "group", "from", "member", "distribution", "maxAttempts", "scheduleMs", "filter", "accept", "lease"],
   consume: ["concurrency", "retryDelay", "onError"],
   ack: ["result"],
   nack: ["delay", "requeue", "error"],

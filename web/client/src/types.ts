@@ -106,6 +106,10 @@ export type ConsumeSource =
       member?: string;
       /** `ordered` handles the events of each `partitionkey` one at a time, in order, with any `concurrency`. */
       distribution?: "balanced" | "sticky" | "ordered" | "filtered";
+      /** The group's delivery limit, after which an event becomes a dead letter. There is none by default. */
+      maxAttempts?: number;
+      /** The group's delays between attempts, in milliseconds. The last one repeats. */
+      scheduleMs?: number[];
       filter?: Filter | Filter[];
       /** `json` converts the data of other protocols to JSON. */
       accept?: string;
@@ -114,7 +118,10 @@ export type ConsumeSource =
 export interface ConsumeOptions {
   /** The number of events that are handled at once: 1 by default and at most 1,000. */
   concurrency?: number;
-  /** The delay before an event whose handler threw is delivered again. Default 1,000. A job uses its own backoff. */
+  /**
+   * The delay before an event whose handler threw is delivered again. The default is 1,000 for a queue, and the retry
+   * schedule for a group. A job uses its own backoff.
+   */
   retryDelay?: number;
   onError?: (error: FramegateError) => void;
 }
