@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 const GROUP: &str = "/topics/t/groups/g";
 
 fn publish(gateway: &Gateway, topic: &str, id: &str) {
-    let event = json!({"specversion": "1.0", "id": id, "source": "/t", "type": "t", "partitionkey": "k", "data": id});
+    let event =
+        json!({"specversion": "1.0", "id": id, "source": "/t", "type": "t", "partitionkey": "k", "data": id});
     gateway.http().publish(topic, &event).expect_status(202);
 }
 
@@ -31,7 +32,8 @@ fn wait_for_dead_letters(gateway: &Gateway, group: &str, count: u64) -> Value {
 }
 
 fn cli(gateway: &Gateway, arguments: &[&str]) -> String {
-    let (code, output, error) = run(arguments, &[("FRAMEGATE_URL", &*gateway.address("http"))], gateway.home());
+    let (code, output, error) =
+        run(arguments, &[("FRAMEGATE_URL", &*gateway.address("http"))], gateway.home());
     assert_eq!(code, Some(0), "{arguments:?}: {error}");
     output.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -52,7 +54,8 @@ fn every_transport_sets_the_retries_of_a_new_group_and_refuses_others() {
     assert_eq!(subscribe("b", 4, json!([10, 20])), "error");
     assert_eq!(subscribe("c", 3, json!([])), "error");
     let mut tcp = MessageX::connect(&gateway.address("messagex"));
-    let options = |schedule: Value| json!({"topic": "t", "group": "tcp", "maxAttempts": 3, "scheduleMs": schedule});
+    let options =
+        |schedule: Value| json!({"topic": "t", "group": "tcp", "maxAttempts": 3, "scheduleMs": schedule});
     tcp.ok("GROUP_CONSUME", options(json!([10, 20])));
     assert_eq!(tcp.fails("GROUP_CONSUME", options(json!([10]))), "PRECONDITION_FAILED");
     assert_eq!(tcp.fails("GROUP_CONSUME", options(json!("10"))), "VALIDATION_ERROR");

@@ -399,6 +399,8 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
         trimmed_to,
         trimmed_at: _,
         removed,
+        // The envelopes mark these.
+        resent: _,
         envelopes: _,
     } = state;
     let topic = *id;

@@ -93,7 +93,7 @@ pub(crate) struct TopicState {
     /// The offsets that clients have removed, above the newest one that retention has removed.
     pub(super) removed: Option<Box<RangeSet>>,
     /// The offsets of the dead letters that were resent to one group, which no other reader may see.
-    resent: Option<Box<RangeSet>>,
+    pub(super) resent: Option<Box<RangeSet>>,
     pub(super) envelopes: Envelopes,
 }
 

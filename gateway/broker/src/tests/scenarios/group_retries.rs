@@ -160,8 +160,11 @@ fn no_other_reader_of_the_topic_gets_a_resent_event() {
     }
 
     assert!(rig.read(&mut live).is_empty());
-    for (from, offsets) in [(From::Earliest, &[0, 1, 2][..]), (From::Last(1), &[2]), (From::LastPerTopic, &[2])] {
-        let mut subscription = rig.subscribe(Subscribe::new([name("orders")], from)).expect("subscribe failed");
+    for (from, offsets) in
+        [(From::Earliest, &[0, 1, 2][..]), (From::Last(1), &[2]), (From::LastPerTopic, &[2])]
+    {
+        let mut subscription =
+            rig.subscribe(Subscribe::new([name("orders")], from)).expect("subscribe failed");
         let read = rig.read(&mut subscription).into_iter().map(|item| match item {
             FeedItem::Event(event) => event.origin.seq,
             other => panic!("unexpected item: {other:?}"),
@@ -169,7 +172,13 @@ fn no_other_reader_of_the_topic_gets_a_resent_event() {
         assert_eq!(read.collect::<Vec<_>>(), offsets);
     }
     publish(&mut rig, &mut peer, &["d"]);
-    let query = HistoryQuery { topic: name("orders"), from: GroupStart::Latest, before: None, until_ms: None, max: 2 };
+    let query = HistoryQuery {
+        topic: name("orders"),
+        from: GroupStart::Latest,
+        before: None,
+        until_ms: None,
+        max: 2,
+    };
     let ids = rig.send(&mut peer, vec![Request::Query(Query::History(query))]);
     let history = rig.wait_for_history(&mut peer, ids[0]);
     assert_eq!(history.events.iter().map(|event| event.origin.seq).collect::<Vec<_>>(), [2, 4]);
