@@ -210,6 +210,37 @@ async function checkContent(ui, clients) {
     await clients.http("DELETE", `v1/subscriptions/${id}`);
   });
 
+  await check("a group shows its blocked keys, gets a delivery limit, and resends and discards its dead letters", async () => {
+    const events = "v1/topics/ledger.*/events?group=posting&distribution=ordered";
+    await clients.http("GET", events);
+    for (const id of ["poison", "next"]) {
+      await clients.admin("POST", "exchanges/amq.topic/publish", { key: "ledger.eu", data: MARKUP, attributes: { id, partitionkey: MARKUP } });
+    }
+    /** @type {(outcome: object) => Promise<void>} */
+    const fail = async (outcome) => {
+      const [{ framegateackid: id }] = await clients.http("GET", `${events}&wait=20`);
+      await clients.http("POST", "v1/acks", { nacks: [{ id, ...outcome }] });
+    };
+    await fail({ delay: 1 });
+    await ui.go("topics?tab=groups");
+    await ui.expectRow("Consumer groups", { Group: "posting", Topic: "ledger.*", Distribution: "ordered" });
+    await ui.link("posting").click();
+    await ui.expectRow("Blocked keys", { Key: MARKUP, Attempts: "1", "Waiting events": "1" });
+    await ui.act("Retries", { "Delivery limit": "2", "Retry schedule (ms)": "60000, 3600000" });
+    await ui.expectValue("Retry schedule", "1 min, 1 h");
+    await fail({});
+    await fail({ delay: 1 });
+    await ui.expectRow("Dead letters", { Event: "poison", Payload: MARKUP, Reason: "delivery_limit", Attempts: "2" });
+    await assertLayout(ui, "group-failing");
+    await ui.act("Resend dead letters");
+    await ui.expectValue("Lag", "2");
+    await fail({ requeue: false });
+    await ui.expectRow("Dead letters", { Event: "next", Reason: "rejected" });
+    await ui.act("Discard dead letters");
+    await ui.expectValue("Dead letters", "0");
+    await clients.admin("DELETE", "topics/ledger.*/groups/posting");
+  });
+
   await check("listeners, agents and their tasks are listed", async () => {
     await ui.go("cluster");
     for (const name of ["http", "messagex"]) {

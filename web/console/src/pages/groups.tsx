@@ -3,18 +3,22 @@ import type { JSX } from "preact";
 import { admin, path } from "../api/client";
 import { useHistory } from "../api/history";
 import { useResource } from "../api/resource";
-import type { Group } from "../api/types";
+import type { BlockedKey, Group, GroupDeadLetter, GroupDeadLetters } from "../api/types";
 import { type Action, Actions } from "../components/action";
 import { deletion } from "../components/common-actions";
+import { deadLetterActions } from "../components/dead-letter-actions";
 import type { Values } from "../components/form";
 import { HELP } from "../components/help";
 import { HistoryCharts } from "../components/history";
 import { Card, DetailPage, Facts, Stats, Status } from "../components/layout";
 import { Link } from "../components/links";
-import { type ListProps, numeric } from "../components/table";
-import { count, duration, rate } from "../lib/format";
+import { Loaded } from "../components/states";
+import { type Column, type ListProps, numeric, Table } from "../components/table";
+import { count, duration, rate, text, time } from "../lib/format";
 import { href } from "../lib/router";
 import { Consumers } from "./consumers";
+
+const DEAD_LETTERS_SHOWN = 20;
 
 export const GROUP_LIST: ListProps<Group> = {
   label: "Consumer groups",
@@ -41,9 +45,11 @@ export const GROUP_LIST: ListProps<Group> = {
       secondary: true,
       cell: ({ topic }) => <Link to={["topics", topic]} />,
     },
+    { title: "Distribution", sort: "distribution", secondary: true, cell: ({ distribution }) => distribution },
     { title: "Filter", kind: "text", secondary: true, cell: ({ filter }) => filter },
     numeric("Lag", "lag"),
     numeric("Unacked", "unacked", { secondary: true }),
+    numeric("Dead letters", "dead_letters", { secondary: true }),
     numeric("Members", "members", { secondary: true }),
     numeric("Acked", "rates.acked", { format: rate, secondary: true }),
   ],
@@ -55,7 +61,54 @@ function position(values: Values): object {
   return to === "offset" ? { offset: values.number(to) } : { time_ms: new Date(values.text(to)).getTime() };
 }
 
-function actions({ topic, name }: Group): Action[] {
+function schedule(input: string): number[] | null {
+  if (input.trim() === "") return null;
+  if (!/^\s*\d+\s*(,\s*\d+\s*)*$/.test(input)) {
+    throw new Error(`invalid retry schedule ${input}: expected milliseconds, separated by commas`);
+  }
+  return input.split(",").map(Number);
+}
+
+function retries({ topic, name, max_attempts, schedule_ms }: Group): Action {
+  return {
+    label: "Retries",
+    title: `Retries of group “${name}”`,
+    description: "These settings take precedence over those that the group's members ask for.",
+    fields: [
+      {
+        name: "max_attempts",
+        label: "Delivery limit",
+        type: "number",
+        min: 1,
+        max: 100,
+        initial: max_attempts,
+        hint: "After this many attempts, an event becomes a dead letter. Leave it empty for the default.",
+      },
+      {
+        name: "schedule_ms",
+        label: "Retry schedule (ms)",
+        initial: schedule_ms?.join(", "),
+        placeholder: "1000, 2000, 4000, 8000, 16000",
+        hint: "The delays between attempts. The last one repeats.",
+      },
+    ],
+    async run(values) {
+      const body = {
+        max_attempts: values.number("max_attempts") ?? null,
+        schedule_ms: schedule(values.text("schedule_ms")),
+      };
+      await admin("PATCH", path`topics/${topic}/groups/${name}`, { body });
+      return "Changed the retries.";
+    },
+  };
+}
+
+/** A webhook's page manages its retries and dead letters. */
+const isWebhook = ({ name }: Group): boolean => /^webhook-[\da-f-]{36}$/.test(name);
+
+function actions(group: Group): Action[] {
+  const { topic, name } = group;
+  const letters = deadLetterActions(admin, path`topics/${topic}/groups/${name}/dead-letters`, "this group");
   const seeking: Action = {
     label: "Seek",
     title: `Move group “${name}”`,
@@ -82,14 +135,46 @@ function actions({ topic, name }: Group): Action[] {
   };
   return [
     seeking,
+    ...(isWebhook(group) ? [] : [retries(group), ...(group.dead_letters ? letters : [])]),
     deletion({
       noun: "group",
       name,
       path: () => path`topics/${topic}/groups/${name}`,
-      consequence: "The group loses its position. The topic keeps its events.",
+      consequence: "The group loses its position and its dead letters. The topic keeps its events.",
       then: href(["topics", topic]),
     }),
   ];
+}
+
+const BLOCKED_COLUMNS: Column<BlockedKey>[] = [
+  { title: "Key", kind: "name", cell: ({ key }) => key },
+  numeric("Offset", "offset", { secondary: true }),
+  numeric("Attempts", "attempts"),
+  numeric("Waiting events", "waiting"),
+  { title: "Next attempt", secondary: true, cell: (key) => time(key.next_attempt_ms) },
+];
+
+const DEAD_LETTER_COLUMNS: Column<GroupDeadLetter>[] = [
+  { title: "Time", cell: (letter) => time(letter.time_ms) },
+  { title: "Event", kind: "text", cell: ({ message }) => text(message.attributes.id ?? "") },
+  { title: "Topic", kind: "text", secondary: true, cell: ({ message }) => message.keys[0] },
+  { title: "Payload", kind: "text", secondary: true, cell: ({ message }) => message.data },
+  { title: "Reason", cell: ({ reason }) => reason },
+  numeric("Attempts", "attempts", { secondary: true }),
+];
+
+function DeadLetters({ topic, name }: { topic: string; name: string }): JSX.Element {
+  const params = { max: DEAD_LETTERS_SHOWN, data_max: 200 };
+  const resource = useResource<GroupDeadLetters>(path`topics/${topic}/groups/${name}/dead-letters`, params);
+  return (
+    <Card title="Oldest dead letters">
+      <Loaded resource={resource}>
+        {({ dead_letters: rows }) => (
+          <Table label="Dead letters" columns={DEAD_LETTER_COLUMNS} rows={rows} rowKey={({ offset }) => String(offset)} />
+        )}
+      </Loaded>
+    </Card>
+  );
 }
 
 export function GroupPage({ topic, name }: { topic: string; name: string }): JSX.Element {
@@ -113,23 +198,32 @@ export function GroupPage({ topic, name }: { topic: string; name: string }): JSX
               ["Offset", count(group.offset)],
               ["Unacked", count(group.unacked)],
               ["Retrying", count(group.waiting)],
+              ["Dead letters", count(group.dead_letters)],
               ["Members", count(group.members)],
               ["Oldest event", duration(group.oldest_age_ms)],
               ["Lost to retention", count(group.lost)],
             ]}
           />
-          <HistoryCharts history={history} backlog={{ ready: "Lag", unacked: "Unacked" }} />
-          <Consumers params={{ topic, group: name }} />
-          {(group.filter ?? group.dead_letter_topic) && (
-            <Card title="Settings">
-              <Facts
-                items={[
-                  ["Filter", group.filter && <code>{group.filter}</code>],
-                  ["Dead-letter topic", group.dead_letter_topic && <Link to={["topics", group.dead_letter_topic]} />],
-                ]}
-              />
+          {group.blocked.length > 0 && (
+            <Card title={`Blocked keys (${count(group.blocked_keys)})`}>
+              <Table label="Blocked keys" columns={BLOCKED_COLUMNS} rows={group.blocked} rowKey={({ offset }) => String(offset)} />
             </Card>
           )}
+          {group.dead_letters > 0 && !isWebhook(group) && <DeadLetters topic={topic} name={name} />}
+          <HistoryCharts history={history} backlog={{ ready: "Lag", unacked: "Unacked" }} />
+          <Consumers params={{ topic, group: name }} />
+          <Card title="Settings">
+            <Facts
+              items={[
+                ["Distribution", group.distribution],
+                ["Filter", group.filter && <code>{group.filter}</code>],
+                ["Delivery limit", !isWebhook(group) && (group.max_attempts ?? "None")],
+                ["Retry schedule", !isWebhook(group) && (group.schedule_ms?.map(duration).join(", ") ?? "Default")],
+                ["Evicted dead letters", group.dead_letters_evicted > 0 && count(group.dead_letters_evicted)],
+                ["Dead-letter topic", group.dead_letter_topic && <Link to={["topics", group.dead_letter_topic]} />],
+              ]}
+            />
+          </Card>
         </>
       )}
     </DetailPage>

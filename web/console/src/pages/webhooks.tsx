@@ -5,6 +5,7 @@ import { POLL_MS, usePolling, useRow } from "../api/resource";
 import { useIdentity, vhost } from "../api/session";
 import type { Webhook, WebhookAttempt, WebhookDeadLetter, WebhookDeadLetters } from "../api/types";
 import { type Action, Actions } from "../components/action";
+import { deadLetterActions } from "../components/dead-letter-actions";
 import { HelpLink } from "../components/help";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
 import { Link } from "../components/links";
@@ -49,29 +50,6 @@ export function WebhooksPage(): JSX.Element {
   );
 }
 
-function deadLetterActions({ id, url }: Webhook): Action[] {
-  const resending: Action = {
-    label: "Resend dead letters",
-    title: "Resend all dead letters?",
-    description: `Only ${url} will receive them again.`,
-    async run() {
-      const { resent } = await request<{ resent: number }>("POST", path`v1/subscriptions/${id}/dead-letters/resend`);
-      return `Dead letters that are pending again: ${count(resent)}.`;
-    },
-  };
-  const discarding: Action = {
-    label: "Discard dead letters",
-    tone: "danger",
-    title: "Discard all dead letters?",
-    description: "They cannot be resent afterwards.",
-    async run() {
-      await request("DELETE", path`v1/subscriptions/${id}/dead-letters`);
-      return "Discarded the dead letters.";
-    },
-  };
-  return [resending, discarding];
-}
-
 function actions(webhook: Webhook): Action[] {
   const { id, url, state } = webhook;
   const isActive = state === "active";
@@ -93,7 +71,8 @@ function actions(webhook: Webhook): Action[] {
       return "Deleted the webhook.";
     },
   };
-  return [toggling, ...(webhook.dead_letters ? deadLetterActions(webhook) : []), deleting];
+  const letters = deadLetterActions(request, path`v1/subscriptions/${id}/dead-letters`, url);
+  return [toggling, ...(webhook.dead_letters ? letters : []), deleting];
 }
 
 const ATTEMPT_COLUMNS: Column<WebhookAttempt>[] = [
