@@ -287,14 +287,6 @@ scopes = ["read:queue:other", "write:queue:other"]
 name = "browser"
 token = "browser"
 scopes = ["subscribe:topic:#", "publish:topic:#"]
-[[auth.users]]
-name = "visitor"
-password = "visitor"
-scopes = ["write:queue:q"]
-[listeners.public]
-kind = "http"
-addr = "127.0.0.1:0"
-anonymous_user = "visitor"
 "#;
 
 #[test]
@@ -338,8 +330,4 @@ fn a_job_of_another_queue_looks_like_a_missing_one() {
     let add =
         |client: &Client| client.clone().header("Idempotency-Key", "k").post(ADD, json!({}))["id"].take();
     assert_ne!(add(&owner), add(&producer), "each user has its own keys");
-
-    let visitor = gateway.http_on("public");
-    visitor.post(ADD, json!({}));
-    visitor.fails("PUT /v1/schedules/new", schedule, 403, "an anonymous client");
 }

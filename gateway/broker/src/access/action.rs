@@ -20,8 +20,6 @@ pub enum Action<'a> {
     UseExchange(Access, &'a str, Option<&'a str>),
     /// Like `UseExchange`, but with only the permissions on the topics that the key matches.
     UseTopicAsKey(Access, &'a str, &'a str),
-    /// Creates a schedule that adds jobs to a queue.
-    CreateSchedule(&'a str),
     /// Uses a queue that a request reaches through a job, schedule or worker without naming it.
     UseUnnamedQueue(Access, &'a str),
 

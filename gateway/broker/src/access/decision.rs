@@ -131,11 +131,6 @@ impl Principal {
                         .is_some_and(|topics| topics.covers_binding(presence_key::topic_of(key)));
                 allow_if(is_covered, access, Kind::Topic, key)
             }
-            // Schedules share a limit, and keep adding jobs after their client has left.
-            CreateSchedule(queue) => {
-                allow_if(!trust.is_anonymous(), Write, Kind::Queue, queue)?;
-                require(Use(Write, Kind::Queue, queue))
-            }
             // The error reveals the queue's name only to a user who may read the queue.
             UseUnnamedQueue(access, queue) => require(Use(access, Kind::Queue, queue)).map_err(|_| {
                 let shown = if may(Use(Read, Kind::Queue, queue)) { queue } else { HIDDEN_NAME };

@@ -3,11 +3,10 @@
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use framegate_adaptor_api::Client;
-use framegate_broker::internal::Action;
 use framegate_broker::limits::{SCHEDULE_FRAME_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX};
 use framegate_broker::{
-    Access, BrokerError, JobError, JobReply, JobRequest, JobUnique, Kind, Name, NewJob, NewSchedule,
-    PatternError, Schedule, Timing,
+    BrokerError, JobError, JobReply, JobRequest, JobUnique, Name, NewJob, NewSchedule, PatternError,
+    Schedule, Timing,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -56,15 +55,6 @@ pub(super) async fn set(
 ) -> Result<Response<Body>, Problem> {
     let input: ScheduleInput<'_> = parse(body, "")?;
     let queue = Name::declared(&input.queue)?;
-    let Client { principal, vhost, .. } = client;
-    if let Err(error) = principal.authorize(Action::CreateSchedule(&queue), vhost) {
-        client.report_refusal(&error);
-        let mut problem = Problem::from(error);
-        if principal.check(Access::Write, Kind::Queue, &queue, vhost).is_ok() {
-            problem.detail = "an anonymous client has no permission to create a schedule".to_owned();
-        }
-        return Err(problem);
-    }
     let job: JobInput<'_> = parse(input.job.map_or("{}", |job| job.get()).as_bytes(), "/job")?;
     let NewJob { queue, frame, mut options, .. } = job.into_job(queue, 0, "/job")?;
     // The broker reports these as limits that a retry may pass.
