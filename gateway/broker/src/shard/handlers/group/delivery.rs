@@ -205,7 +205,9 @@ fn deliver(
 fn next_offset(shard: &mut Shard, id: QueueId, key: ConsumerKey, budget: &mut usize) -> Option<u64> {
     let mut group = shard.groups.get(id)?;
     if group.is_ordered() && group.needs_new_event(key, &shard.consumers) {
-        read_keys(shard, id, key, budget);
+        if !read_keys(shard, id, key, budget) {
+            return None;
+        }
         group = shard.groups.get(id)?;
     }
     group.next_for(key, &shard.log, &shard.consumers)

@@ -18,18 +18,23 @@ use crate::types::ids::{Offset, QueueId, Seq};
 /// How many waiting events of a key keep their bodies in the cache. The others are read again when their turn comes.
 const CACHED_PER_KEY_MAX: usize = 1024;
 
-/// Reads new events until one is ready for `member`. Each event that is not uses one unit of `budget`.
-pub(super) fn read_keys(shard: &mut Shard, id: QueueId, member: ConsumerKey, budget: &mut usize) {
+/// Reads new events until one is ready for `member`. Each event that is not uses one unit of `budget`. Returns
+/// false if the search continues in a later dispatch.
+pub(super) fn read_keys(shard: &mut Shard, id: QueueId, member: ConsumerKey, budget: &mut usize) -> bool {
     let is_index_full = shard.ctx.shared.is_index_full();
     let has_filter = shard.groups.filter(id).is_some_and(|filter| !filter.is_empty());
     let state = shard.log.logged();
-    let (Some(view), Some(group)) = (GroupView::new(state, id), shard.groups.get_mut(id)) else { return };
+    let (Some(view), Some(group)) = (GroupView::new(state, id), shard.groups.get_mut(id)) else {
+        return false;
+    };
     let mut unmatched = SeqSet::default();
     let mut needs_body = false;
+    let mut is_out_of_budget = false;
     while group.needs_new_event(member, &shard.consumers)
         && let Some(offset) = group.next_new(view, &shard.log, is_index_full)
     {
         if *budget == 0 {
+            is_out_of_budget = true;
             shard.queues.mark_dirty(id);
             break;
         }
@@ -63,6 +68,7 @@ pub(super) fn read_keys(shard: &mut Shard, id: QueueId, member: ConsumerKey, bud
     if needs_body {
         load_bodies(shard, id, None);
     }
+    !needs_body && !is_out_of_budget
 }
 
 /// Returns an event's `partitionkey`. Consumers see a header of that name as the attribute, so it counts too.
