@@ -2,6 +2,7 @@
 
 use super::groups::{declare, info, join, member, publish, settle, take, texts};
 use super::rig::{Peer, Rig, name, seq};
+use crate::access::Principal;
 use crate::feed::{FeedItem, From, Subscribe};
 use crate::limits::DEAD_LETTERS_AGE_MS_MAX;
 use crate::types::error::BrokerError;
@@ -50,6 +51,7 @@ fn with_dead_letter() -> (Rig, Peer) {
 /// Rejects the oldest dead letter of `g` in its store, as an operator's resend does.
 fn resend(rig: &mut Rig) {
     let mut operator = rig.connect();
+    operator.user = Principal::internal(name("server"));
     let dead = info(rig, &mut operator, "g").dead_letters.expect("a store").topic;
     let consume = super::rig::consumer(9, &dead, Some(1));
     rig.call(&mut operator, Request::ConsumeGroup(consume, Member::of(name("g")))).expect("join failed");
@@ -208,6 +210,7 @@ fn the_dead_letters_and_settings_go_with_their_group_or_topic() {
         rig.call(&mut peer, Request::Define(set)).expect("change failed");
         let dead = info(&mut rig, &mut peer, "g").dead_letters.expect("a store").topic;
         rig.call(&mut peer, Request::Define(deletion)).expect("delete failed");
+        peer.user = Principal::internal(name("server"));
         let found = rig.call(&mut peer, Request::Query(Query::Topic(dead)));
         assert!(matches!(found, Err(BrokerError::NotFound { .. })), "{found:?}");
         declare(&mut rig, &mut peer, group("g", None, None));

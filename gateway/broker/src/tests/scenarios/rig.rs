@@ -56,6 +56,7 @@ pub(crate) struct StateHashes {
 /// The client side of a connection.
 pub(crate) struct Peer {
     pub(crate) id: ConnectionId,
+    pub(crate) user: Principal,
     outbox: mailbox::Receiver<Vec<Effect>>,
     window: Arc<Window>,
     last_request_id: u64,
@@ -331,7 +332,7 @@ impl Rig {
             window: Arc::clone(&window),
         };
         self.shard.handle(Command::Connect(Box::new(connection)), self.now);
-        Peer { id, outbox, window, last_request_id: 0, buffered: Vec::new() }
+        Peer { id, user: Principal::unrestricted(name("test")), outbox, window, last_request_id: 0, buffered: Vec::new() }
     }
 
     /// Submits requests as one batch, without ending the pass.
@@ -347,7 +348,7 @@ impl Rig {
         requests: Vec<Request>,
         slot: OwnedSemaphorePermit,
     ) -> Vec<RequestId> {
-        let user = Principal::unrestricted(name("test"));
+        let user = peer.user.clone();
         let vhost = name("/");
         let mut ids = Vec::new();
         let mut tasks = Vec::new();
