@@ -213,8 +213,9 @@ async function checkContent(ui, clients) {
   await check("a group shows its blocked keys, gets a delivery limit, and resends and discards its dead letters", async () => {
     const events = "v1/topics/ledger.*/events?group=posting&distribution=ordered";
     await clients.http("GET", events);
-    for (const id of ["poison", "next"]) {
-      await clients.admin("POST", "exchanges/amq.topic/publish", { key: "ledger.eu", data: MARKUP, attributes: { id, partitionkey: MARKUP } });
+    for (const data of [`poison ${MARKUP}`, "next"]) {
+      const message = { key: "ledger.eu", data, headers: { partitionkey: MARKUP } };
+      await clients.admin("POST", "exchanges/amq.topic/publish", message);
     }
     /** @type {(outcome: object) => Promise<void>} */
     const fail = async (outcome) => {
@@ -230,12 +231,12 @@ async function checkContent(ui, clients) {
     await ui.expectValue("Retry schedule", "1 min, 1 h");
     await fail({});
     await fail({ delay: 1 });
-    await ui.expectRow("Dead letters", { Event: "poison", Payload: MARKUP, Reason: "delivery_limit", Attempts: "2" });
+    await ui.expectRow("Dead letters", { Payload: `poison ${MARKUP}`, Reason: "delivery_limit", Attempts: "2" });
     await assertLayout(ui, "group-failing");
     await ui.act("Resend dead letters");
     await ui.expectValue("Lag", "2");
     await fail({ requeue: false });
-    await ui.expectRow("Dead letters", { Event: "next", Reason: "rejected" });
+    await ui.expectRow("Dead letters", { Payload: "next", Reason: "rejected" });
     await ui.act("Discard dead letters");
     await ui.expectValue("Dead letters", "0");
     await clients.admin("DELETE", "topics/ledger.*/groups/posting");

@@ -332,7 +332,14 @@ impl Rig {
             window: Arc::clone(&window),
         };
         self.shard.handle(Command::Connect(Box::new(connection)), self.now);
-        Peer { id, user: Principal::unrestricted(name("test")), outbox, window, last_request_id: 0, buffered: Vec::new() }
+        Peer {
+            id,
+            user: Principal::unrestricted(name("test")),
+            outbox,
+            window,
+            last_request_id: 0,
+            buffered: Vec::new(),
+        }
     }
 
     /// Submits requests as one batch, without ending the pass.
