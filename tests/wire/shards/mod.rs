@@ -14,7 +14,8 @@ fn start(config: &str) -> Gateway {
 fn clients_reach_the_shard_of_their_vhost() {
     let gateway = start("");
     check_vhost_selection(&gateway, "a");
-    assert_eq!(gateway.metric("framegate_messages_added_total{shard=\"0\"}"), 3.0);
+    // The job of `/v1` counts three times: when it is added, rescheduled and completed.
+    assert_eq!(gateway.metric("framegate_messages_added_total{shard=\"0\"}"), 6.0);
     assert!(gateway.metric("framegate_messages_added_total{shard=\"1\"}") >= 5.0);
 }
 
