@@ -86,33 +86,37 @@ fn an_ordered_group_skips_the_events_that_its_filter_excludes() {
 #[test]
 fn every_publisher_can_set_the_key() {
     let gateway = Gateway::start();
-    gateway.http().publish("t", &event("k", 0));
+    let numbered = |n| {
+        let mut event = event("k", n);
+        event["data"] = n.into();
+        event
+    };
+    gateway.http().publish("t", &numbered(0));
     let required = [("ce-specversion", "1.0"), ("ce-id", "binary"), ("ce-source", "/t"), ("ce-type", "t")];
     let binary = gateway.http().headers(&required).header("ce-partitionkey", "k");
     binary.publish_json("t", &json!(1)).expect_status(202);
     gateway.http().header("ce-partitionkey", "k").publish_json("t", &json!(2)).expect_status(202);
-    let op = json!({"op": "publish", "topic": "t", "event": event("k", 3)});
+    let op = json!({"op": "publish", "topic": "t", "event": numbered(3)});
     assert_eq!(Ws::connect(&gateway.address("http")).call(op)["op"], "ok");
-    for header in ["ce-partitionkey", "partitionkey"] {
-        let publish = json!({"topic": "t", "body": header, "headers": {header: "k"}});
+    for (n, header) in [(4, "ce-partitionkey"), (5, "partitionkey")] {
+        let publish = json!({"topic": "t", "body": n, "headers": {header: "k"}});
         MessageX::connect(&gateway.address("messagex")).ok("TOPIC_PUBLISH", publish);
     }
     command(&gateway, "pub t 6 --partition-key k");
     command(&gateway, "pub t 7 --header partitionkey=k");
 
     // An event without a key waits for no other, so each poll ends with the one that was published for it.
-    for offset in 0..8 {
+    for n in 0..8 {
         gateway.http().publish_json("t", &json!("no key")).expect_status(202);
         let mut events = Vec::new();
         while events.len() < 2 {
             let batch = poll(&gateway, "distribution=ordered&from=earliest&wait=20");
-            assert!(!batch.is_empty(), "offset {offset}: {events:?}");
+            assert!(!batch.is_empty(), "event {n}: {events:?}");
             events.extend(batch);
         }
         let keyed = events.iter().filter(|event| event["partitionkey"] == "k");
-        let offsets: Vec<_> =
-            keyed.map(|event| event["framegateoffset"].to_string().replace('"', "")).collect();
-        assert_eq!((offsets, events.len()), (vec![offset.to_string()], 2), "{events:?}");
+        let numbers: Vec<_> = keyed.map(|event| event["data"].as_u64()).collect();
+        assert_eq!((numbers, events.len()), (vec![Some(n)], 2), "{events:?}");
         ack(&gateway, &events);
     }
 }
