@@ -255,6 +255,27 @@ fn a_pull_gets_one_event_of_each_key_and_may_take_retries_last() {
 }
 
 #[test]
+fn due_retries_that_exceed_the_read_ahead_budget_do_not_keep_a_new_event_from_being_read() {
+    let mut scene = Scene::new(ordered());
+    scene.send((0..100).map(|key| event(Some(&key.to_string()), "retry")));
+    let failed: Vec<u64> = (0..100).collect();
+    settle(&mut scene.rig, &mut scene.peer, 1, &failed, Outcome::Requeue { delay_ms: 5000 });
+    scene.publish(&["a1"]);
+    scene.rig.wait(6000);
+
+    let limits =
+        crate::limits::Limits { cache_bytes_max: 0, read_ahead_bytes_max: 1024, ..Default::default() };
+    scene.rig = Rig::start(&scene.rig.store, scene.rig.now, limits);
+    scene.rig.run_until_idle();
+    scene.peer = scene.rig.connect_with_window(WINDOW_BYTES);
+    let retries_last = Member { order: DeliveryOrder::RetriesLast, ..Member::of(name("g")) };
+    scene.rig.send(&mut scene.peer, vec![Request::ConsumeGroup(member(1, None), retries_last)]);
+    let received = scene.received();
+    assert_eq!(received.len(), 101);
+    assert_eq!(received[0], "a1");
+}
+
+#[test]
 fn a_stuck_key_with_a_long_backlog_holds_back_no_other_key_and_drains_in_order() {
     const BACKLOG: u64 = GROUP_GAP_MAX + 1000;
     let mut scene = Scene::new(ordered());

@@ -28,7 +28,7 @@ pub(super) fn read_keys(shard: &mut Shard, id: QueueId, member: ConsumerKey, bud
         return false;
     };
     let mut unmatched = SeqSet::default();
-    let mut needs_body = false;
+    let mut missing_body = None;
     let mut is_out_of_budget = false;
     while group.needs_new_event(member, &shard.consumers)
         && let Some(offset) = group.next_new(view, &shard.log, is_index_full)
@@ -39,7 +39,7 @@ pub(super) fn read_keys(shard: &mut Shard, id: QueueId, member: ConsumerKey, bud
             break;
         }
         let Some(frame) = shard.bodies.frame(id, offset) else {
-            needs_body = true;
+            missing_body = Some(offset);
             break;
         };
         // An event that has failed passed the filter before, and may be waiting for its retry.
@@ -65,10 +65,10 @@ pub(super) fn read_keys(shard: &mut Shard, id: QueueId, member: ConsumerKey, bud
         }
     }
     settle(shard, id, &unmatched, Settled::Skipped);
-    if needs_body {
-        load_bodies(shard, id, None);
+    if missing_body.is_some() {
+        load_bodies(shard, id, missing_body);
     }
-    !needs_body && !is_out_of_budget
+    missing_body.is_none() && !is_out_of_budget
 }
 
 /// Returns an event's `partitionkey`. Consumers see a header of that name as the attribute, so it counts too.
