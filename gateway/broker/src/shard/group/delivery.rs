@@ -293,6 +293,8 @@ impl Group {
             None if self.is_ordered() => {
                 self.requeued.first().copied().into_iter().chain(self.first_due()).min()
             }
+            // A webhook probes an unavailable receiver with this event, which must not use up a retry's attempts.
+            Some(DeliveryOrder::Newest) if self.is_ordered() => return self.requeued.first().copied(),
             Some(_) if self.is_ordered() => self.requeued.first().copied().or_else(|| self.first_due()),
             None | Some(DeliveryOrder::Oldest) => self.next_ready(log),
             Some(DeliveryOrder::RetriesLast) => self

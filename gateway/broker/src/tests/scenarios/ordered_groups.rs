@@ -229,7 +229,7 @@ fn a_seek_starts_each_key_again() {
 }
 
 #[test]
-fn a_pull_gets_one_event_of_each_key_and_may_take_retries_last() {
+fn a_pull_gets_one_event_of_each_key_and_may_take_retries_last_or_never() {
     let mut scene = Scene::without_member(ordered());
     let pull = |scene: &mut Scene, order| {
         let fetch = Fetch {
@@ -249,9 +249,10 @@ fn a_pull_gets_one_event_of_each_key_and_may_take_retries_last() {
     assert_eq!(pull(&mut scene, DeliveryOrder::Oldest), ["a1", "b1"]);
     scene.settle(0, Outcome::Requeue { delay_ms: 10 });
     scene.settle(2, Outcome::Ack);
-    scene.publish(&["c1", "c2"]);
     scene.wait(10);
-    assert_eq!(pull(&mut scene, DeliveryOrder::Newest), ["b2", "c1", "a1"]);
+    assert_eq!(pull(&mut scene, DeliveryOrder::Newest), ["b2"]);
+    scene.publish(&["c1", "c2"]);
+    assert_eq!(pull(&mut scene, DeliveryOrder::RetriesLast), ["c1", "a1"]);
 }
 
 #[test]
