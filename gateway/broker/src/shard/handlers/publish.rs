@@ -19,6 +19,7 @@ use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{hide_moves, is_cycle, record_move};
 use crate::topology::{RoutingInput, Targets};
+use crate::types::backlog::is_backlog;
 use crate::types::error::BrokerError;
 use crate::types::external::{MessageSource, Receipt};
 use crate::types::headers;
@@ -445,6 +446,8 @@ pub(super) fn publish_to_topics(
     targets: &Targets,
     outcome: &mut PublishOutcome,
 ) -> Option<Body> {
+    // A relay or an engine passes on the history that a publisher wrote, which must not mark a resent copy.
+    envelope.deaths.retain(|death| !is_backlog(&death.exchange));
     let mut is_retained_under_key = false;
     for (index, &topic) in targets.topics.iter().enumerate() {
         let Some(state) = shard.log.logged().topic(topic) else { continue };

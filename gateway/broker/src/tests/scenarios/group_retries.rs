@@ -1,13 +1,22 @@
 //! The retry settings of groups, and the dead letters that they keep.
 
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
 use super::groups::{declare, info, join, member, publish, settle, take, texts};
-use super::rig::{Peer, Rig, name, seq};
+use super::rig::{Peer, Rig, frame, name, seq};
 use crate::access::Principal;
+use crate::destination::resolve_external;
 use crate::feed::{FeedItem, From, Subscribe};
 use crate::limits::DEAD_LETTERS_AGE_MS_MAX;
+use crate::shard::command::{Batch, Command, Task};
+use crate::types::dead_letter_store::DeadLetter;
 use crate::types::error::BrokerError;
+use crate::types::external::ExternalMessage;
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member, Retry};
-use crate::types::ids::Offset;
+use crate::types::ids::{Offset, RequestId};
+use crate::types::message::{DeathReason, Origin};
 use crate::types::request::{Consume, Define, Outcome, Query, Request};
 use crate::types::retry_settings::{RetryChange, RetrySettings};
 
@@ -185,6 +194,24 @@ fn no_other_reader_of_the_topic_gets_a_resent_event() {
     let history = rig.wait_for_history(&mut peer, ids[0]);
     assert_eq!(history.events.iter().map(|event| event.origin.seq).collect::<Vec<_>>(), [2, 4]);
     rig.assert_log_matches_state();
+}
+
+#[test]
+fn a_history_from_outside_cannot_mark_an_event_as_resent() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    declare(&mut rig, &mut peer, group("g", None, None));
+    let origin = Origin { vhost: name("/"), name: name("other"), id: 7, seq: 7 };
+    let entry = DeadLetter::entry(&name("another-group"), DeathReason::Rejected, &origin, 1);
+    let mut record = ExternalMessage::new(name("orders"), frame("a"));
+    record.deaths = vec![DeadLetter::resent_entry(entry)];
+    let routed = resolve_external(rig.shared(), &peer.user, &name("/"), record).expect("routing failed");
+    let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a new semaphore has its permit");
+    let tasks = vec![(RequestId(u64::MAX), Task::Publish(routed))];
+    let batch = Batch { connection: peer.id, tasks, permit: None, slot, applied: None };
+    rig.shard.handle(Command::Batch(batch), rig.now);
+    rig.run_until_idle();
+    assert_eq!(info(&mut rig, &mut peer, "g").lag, 1);
 }
 
 #[test]
