@@ -228,6 +228,20 @@ fn a_dead_letter_outlives_its_original_until_its_own_age_limit() {
 }
 
 #[test]
+fn the_ttl_of_a_group_does_not_apply_to_its_dead_letters() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    declare(&mut rig, &mut peer, GroupSpec { ttl_ms: Some(1000), ..group("g", None, None) });
+    join(&mut rig, &mut peer, "g", member(1, None));
+    publish(&mut rig, &mut peer, &["bad"]);
+    take(&mut rig, &mut peer, 1);
+    settle(&mut rig, &mut peer, 1, &[0], Outcome::Reject);
+    assert!(texts_after(&mut rig, &mut peer, 2000).is_empty());
+    resend(&mut rig);
+    assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["bad"]);
+}
+
+#[test]
 fn the_dead_letters_and_settings_go_with_their_group_or_topic() {
     let delete_group = Define::DeleteGroup { topic: name("orders"), group: name("g") };
     for deletion in [delete_group, Define::DeleteTopic(name("orders"))] {

@@ -166,6 +166,8 @@ fn find_or_create(
             start: GroupStart::Earliest,
             distribution,
             dead_letter_topic: None,
+            // Only the store's own age limit removes dead letters.
+            ttl_ms: None,
             ..group
         };
         insert(shard, vhost, id, spec)?;
