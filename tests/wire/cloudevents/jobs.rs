@@ -242,7 +242,6 @@ fn invalid_input_is_refused_with_its_place() {
         (add, json!({"delay": u64::MAX}), 400, "/delay has invalid value"),
         (add, json!({"id": ""}), 400, "/id has 0 bytes"),
         (add, json!({"name": "x".repeat(257)}), 400, "/name has 257 bytes"),
-        (add, json!({"data": "x".repeat(1 << 20)}), 413, "expected at most 1048576"),
         (add, json!(vec![json!({}); 1001]), 413, "1001 jobs"),
         ("PATCH /v1/jobs/a", json!({}), 400, "/delay or /runAt is required"),
         ("GET /v1/jobs/a?wait=301", Value::Null, 400, "from 0 to 300"),
@@ -264,6 +263,15 @@ fn invalid_input_is_refused_with_its_place() {
     assert_eq!(http.send_bytes(add, nested(128).as_bytes()).status, 400);
     assert_eq!(gateway.admin().get("/job-queues")["queues"], json!([]));
     assert_eq!(http.send_bytes(add, nested(127).as_bytes()).status, 202);
+}
+
+#[test]
+fn a_job_may_be_larger_than_an_event() {
+    let gateway = Gateway::start();
+    let http = gateway.http();
+    let data = json!("x".repeat(2 << 20));
+    http.post(ADD, json!({"data": data}));
+    assert_eq!(take(&http)[0]["data"].as_str().map(str::len), Some(2 << 20));
 }
 
 const LOGINS: &str = r#"

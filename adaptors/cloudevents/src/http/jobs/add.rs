@@ -122,11 +122,6 @@ fn read_batch(context: &Context, queue: &Name, json: &[u8]) -> Result<Vec<NewJob
 }
 
 fn read_job(context: &Context, queue: &Name, json: &[u8], prefix: &str) -> Result<NewJob, Problem> {
-    let max = context.settings.event_bytes_max;
-    if json.len() > max {
-        let detail = format!("job{prefix} has {} bytes: expected at most {max}", json.len());
-        return Err(Problem::new(413, "too_large", detail));
-    }
     let now_ms = context.codec.state.calendar_now_ms();
     parse::<JobInput<'_>>(json, prefix)?.into_job(queue.clone(), now_ms, prefix)
 }
