@@ -1,5 +1,7 @@
 //! Jobs and schedules under `/v1`.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::thread;
 
 use harness::bunqueue::{Bunqueue, Value as Packed};
@@ -272,6 +274,23 @@ fn a_job_may_be_larger_than_an_event() {
     let data = json!("x".repeat(2 << 20));
     http.post(ADD, json!({"data": data}));
     assert_eq!(take(&http)[0]["data"].as_str().map(str::len), Some(2 << 20));
+}
+
+#[test]
+fn an_unread_job_counts_against_the_memory_budget() {
+    let gateway = Gateway::start_with(Options::default().config("[limits]\nunfinished_bytes_max = '16MiB'\n"));
+    let http = gateway.http();
+    http.post(ADD, json!([{"id": "large", "data": "x".repeat(12 << 20)}, {"id": "small"}]));
+    let address = gateway.address("http");
+    let mut stalled = TcpStream::connect(&address).expect("a connection");
+    write!(stalled, "GET /v1/jobs/large HTTP/1.1\r\nHost: {address}\r\n\r\n").expect("a request");
+    let mut head = [0; 12];
+    stalled.read_exact(&mut head).expect("a response");
+    assert_eq!(&head, b"HTTP/1.1 200");
+    assert_eq!(http.fetch("/v1/jobs/large").status, 503);
+    assert_eq!(http.get("/v1/jobs/small")["state"], "waiting");
+    drop(stalled);
+    wait_until("room in the budget", || (http.fetch("/v1/jobs/large").status == 200).then_some(()));
 }
 
 const LOGINS: &str = r#"

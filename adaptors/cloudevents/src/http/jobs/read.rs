@@ -20,11 +20,10 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::{call, format_time, job_refusal, not_found};
+use super::{call, charged_response, format_time, job_refusal, not_found};
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::http::response::typed_response;
 use crate::http::routes::track_poll;
 use crate::limits::POLL_WAIT_MAX;
 
@@ -54,6 +53,7 @@ pub(super) async fn get(
         (Ok(JobReply::Jobs(jobs)), _) if !jobs.is_empty() => describe(context, client, &jobs[0]),
         // The job was removed as it finished.
         (Err(BrokerError::Job(JobError::Unknown(_))), Some(JobReply::Waited(Some(result)))) => respond(
+            context,
             client,
             &json!({"id": id, "state": state_name(JobState::Completed)}),
             None,
@@ -61,7 +61,7 @@ pub(super) async fn get(
         ),
         (Err(BrokerError::Job(JobError::Unknown(_))), Some(JobReply::Failed(error))) => {
             let members = json!({"id": id, "state": state_name(JobState::Failed), "error": error.as_deref()});
-            respond(client, &members, None, None)
+            respond(context, client, &members, None, None)
         }
         (Err(error), _) => Err(job_refusal(id, error)),
         (Ok(_), _) => Err(not_found("job", id)),
@@ -88,7 +88,7 @@ fn describe(context: &Context, client: &Client, info: &JobInfo) -> Result<Respon
         "error": job.failures.last().and_then(|failure| failure.error.as_deref()),
     });
     let data = (frame.attr(DATACONTENTTYPE).unwrap_or_default(), frame.data());
-    respond(client, &members, Some(data).filter(|(_, data)| !data.is_empty()), job.result.as_ref())
+    respond(context, client, &members, Some(data).filter(|(_, data)| !data.is_empty()), job.result.as_ref())
 }
 
 /// A member of the response. Payloads are not parsed into a `Value`, which would round their numbers.
@@ -103,6 +103,7 @@ enum Member<'a> {
 
 /// Responds with the `members` that are not null, the data with its media type, and the stored result.
 fn respond(
+    context: &Context,
     client: &Client,
     members: &Value,
     data: Option<(&str, &[u8])>,
@@ -116,8 +117,7 @@ fn respond(
     body.extend(
         result.as_ref().map(|(media_type, data)| payload(["result", "result_base64"], media_type, data)),
     );
-    let json = serde_json::to_vec(&body).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
-    Ok(typed_response("application/json", json))
+    charged_response(context, &body)
 }
 
 fn payload<'a>([name, binary_name]: [&'a str; 2], media_type: &str, data: &'a [u8]) -> (&'a str, Member<'a>) {

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::input::{DURATION_MS_MAX, JobInput, in_range, invalid, parse};
-use super::{call, format_time, is_hidden, no_content, not_found, refusal};
+use super::{call, charged_response, format_time, is_hidden, no_content, not_found, refusal};
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
@@ -104,7 +104,7 @@ pub(super) async fn list(
     let reply = call(client, JobRequest::Schedules(None)).await?;
     let is_selected = |schedule: &Value| query.get("queue").is_none_or(|queue| schedule["queue"] == queue);
     let schedules: Value = describe_all(context, &reply).filter(is_selected).collect();
-    Ok(json_response(StatusCode::OK, &json!({"schedules": schedules})))
+    charged_response(context, &json!({"schedules": schedules}))
 }
 
 pub(super) async fn delete(client: &Client, name: &str) -> Result<Response<Body>, Problem> {
