@@ -2,7 +2,7 @@
 
 use framegate_adaptor_api::internal::JOB_STATES;
 use framegate_adaptor_api::openapi::{Operation, closed, list, number, one_of, schema, text, time};
-use framegate_broker::limits::{JOB_ID_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX};
+use framegate_broker::limits::{JOB_BACKOFF_MS_MAX, JOB_ID_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX};
 use serde_json::{Value, json};
 
 use super::{COMMON_ERRORS, JSON, QUEUE, schemas};
@@ -88,10 +88,12 @@ fn duration(min_ms: u64) -> Value {
 
 /// The members that a job and the template of a schedule share.
 fn template() -> Value {
+    let mut backoff = duration(0);
+    backoff["maximum"] = JOB_BACKOFF_MS_MAX.into();
     json!({
         "name": name(JOB_NAME_BYTES_MAX), "data": {},
         "priority": {"type": "integer", "minimum": i32::MIN, "maximum": i32::MAX},
-        "attempts": number(1, JOB_ATTEMPTS_MAX.into()), "backoff": duration(0), "timeout": duration(1),
+        "attempts": number(1, JOB_ATTEMPTS_MAX.into()), "backoff": backoff, "timeout": duration(1),
         "removeOnComplete": flag(), "removeOnFail": flag(),
     })
 }

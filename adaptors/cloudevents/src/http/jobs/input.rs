@@ -4,7 +4,7 @@
 
 use framegate_adaptor_api::internal::job_frame;
 use framegate_adaptor_api::util::read_object;
-use framegate_broker::limits::JOB_ID_BYTES_MAX;
+use framegate_broker::limits::{JOB_BACKOFF_MS_MAX, JOB_ID_BYTES_MAX};
 use framegate_broker::{JobBackoff, JobId, JobOptions, Name, NewGroup, NewJob};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -19,7 +19,9 @@ pub(super) const DURATION_MS_MAX: u64 = JOB_DURATION_MAX.as_secs() * 1000;
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct JobInput<'a> {
+    #[serde(deserialize_with = "present")]
     id: Option<String>,
+    #[serde(deserialize_with = "present")]
     name: Option<String>,
     #[serde(borrow, deserialize_with = "present")]
     data: Option<&'a RawValue>,
@@ -28,16 +30,20 @@ pub(super) struct JobInput<'a> {
     #[serde(deserialize_with = "present")]
     run_at: Option<String>,
     priority: i32,
+    #[serde(deserialize_with = "present")]
     attempts: Option<u64>,
+    #[serde(deserialize_with = "present")]
     backoff: Option<u64>,
+    #[serde(deserialize_with = "present")]
     timeout: Option<u64>,
+    #[serde(deserialize_with = "present")]
     group_id: Option<String>,
     remove_on_complete: bool,
     remove_on_fail: bool,
 }
 
-/// Tells `null` from a missing member. JavaScript writes an invalid date or delay as `null`, which must not mean now.
-fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+/// Tells `null` from a missing member. JavaScript writes an invalid date or number as `null`, which is no default.
+pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
 }
 
@@ -62,7 +68,7 @@ impl JobInput<'_> {
         }
         let defaults = JobOptions::default();
         let attempts = in_range(prefix, "attempts", self.attempts, 1, JOB_ATTEMPTS_MAX.into())?;
-        let backoff_ms = in_range(prefix, "backoff", self.backoff, 0, DURATION_MS_MAX)?;
+        let backoff_ms = in_range(prefix, "backoff", self.backoff, 0, JOB_BACKOFF_MS_MAX)?;
         let options = JobOptions {
             priority: *priority,
             max_attempts: attempts.and_then(|count| count.try_into().ok()).unwrap_or(defaults.max_attempts),

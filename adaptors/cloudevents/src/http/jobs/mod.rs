@@ -71,7 +71,9 @@ async fn read_body(context: &Context, route: Route, request: HttpRequest) -> Res
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Due {
+    #[serde(default, deserialize_with = "input::present")]
     delay: Option<u64>,
+    #[serde(default, deserialize_with = "input::present")]
     run_at: Option<String>,
 }
 

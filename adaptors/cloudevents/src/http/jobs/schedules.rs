@@ -11,7 +11,7 @@ use framegate_broker::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::input::{DURATION_MS_MAX, JobInput, in_range, invalid, parse};
+use super::input::{DURATION_MS_MAX, JobInput, in_range, invalid, parse, present};
 use super::{call, charged_response, format_time, is_hidden, no_content, not_found, refusal};
 use crate::http::Context;
 use crate::http::problem::Problem;
@@ -22,15 +22,19 @@ use crate::http::response::json_response;
 #[serde(rename_all = "camelCase")]
 struct ScheduleInput<'a> {
     queue: String,
+    #[serde(default, deserialize_with = "present")]
     cron: Option<String>,
+    #[serde(default, deserialize_with = "present")]
     timezone: Option<String>,
+    #[serde(default, deserialize_with = "present")]
     every: Option<u64>,
+    #[serde(default, deserialize_with = "present")]
     max_runs: Option<u64>,
     #[serde(default)]
     overlap: bool,
     #[serde(default)]
     catch_up: bool,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "present")]
     job: Option<&'a serde_json::value::RawValue>,
 }
 
@@ -101,6 +105,7 @@ pub(super) async fn list(
     client: &Client,
     query: &Query,
 ) -> Result<Response<Body>, Problem> {
+    query.get("queue").map(Name::declared).transpose()?;
     let reply = call(client, JobRequest::Schedules(None)).await?;
     let is_selected = |schedule: &Value| query.get("queue").is_none_or(|queue| schedule["queue"] == queue);
     let schedules: Value = describe_all(context, &reply).filter(is_selected).collect();
