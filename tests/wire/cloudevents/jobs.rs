@@ -2,9 +2,11 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::process::Command;
 use std::thread;
 
 use harness::bunqueue::{Bunqueue, Value as Packed};
+use harness::gateway::binary;
 use harness::http::Client;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
@@ -282,7 +284,8 @@ fn a_job_may_be_larger_than_an_event() {
 
 #[test]
 fn an_unread_job_counts_against_the_memory_budget() {
-    let gateway = Gateway::start_with(Options::default().config("[limits]\nunfinished_bytes_max = '16MiB'\n"));
+    let gateway =
+        Gateway::start_with(Options::default().config("[limits]\nunfinished_bytes_max = '16MiB'\n"));
     let http = gateway.http();
     http.post(ADD, json!([{"id": "large", "data": "x".repeat(12 << 20)}, {"id": "small"}]));
     let address = gateway.address("http");
@@ -295,6 +298,22 @@ fn an_unread_job_counts_against_the_memory_budget() {
     assert_eq!(http.get("/v1/jobs/small")["state"], "waiting");
     drop(stalled);
     wait_until("room in the budget", || (http.fetch("/v1/jobs/large").status == 200).then_some(()));
+}
+
+#[test]
+fn the_command_line_does_not_replace_a_finished_job() {
+    let gateway = Gateway::start();
+    let http = gateway.http();
+    http.post(ADD, json!({"id": "once"}));
+    complete(&http, &take(&http)[0], &json!(1));
+    let output = Command::new(binary())
+        .args(["jobs", "add", "q", "1", "--id", "once"])
+        .env_clear()
+        .env("FRAMEGATE_URL", gateway.address("http"))
+        .output()
+        .expect("the command ends");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("already exists"), "{output:?}");
+    assert_eq!(http.get("/v1/jobs/once")["state"], "completed");
 }
 
 const LOGINS: &str = r#"

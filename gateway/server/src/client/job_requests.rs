@@ -87,7 +87,7 @@ pub(super) struct AddArgs {
     /// Name of the job.
     #[arg(long)]
     name: Option<String>,
-    /// Id of the job, which no unfinished job may have [default: generated].
+    /// Id of the job, which must be new [default: generated].
     #[arg(long)]
     id: Option<String>,
     /// Group of the job; workers take jobs from each group in turn.
@@ -110,6 +110,13 @@ struct Added {
 
 pub(super) fn add(admin: &Admin, args: &AddArgs) -> Result<Exit, FatalError> {
     let data = read_data(&args.data)?;
+    // The API would replace a finished job, and so run it again. With a key, the job may be this command's own.
+    if let Some(id) = &args.id
+        && args.idempotency_key.is_none()
+        && admin.api().find_json(&job_path(id))?.is_some()
+    {
+        return Err(FatalError::failed(format!("job {id:?} already exists")));
+    }
     let members = json!({
         "name": args.name, "id": args.id, "groupId": args.group_id, "delay": args.due.delay, "runAt": args.due.at,
     });

@@ -43,7 +43,9 @@ pub(super) struct JobInput<'a> {
 }
 
 /// Tells `null` from a missing member. JavaScript writes an invalid date or number as `null`, which is no default.
-pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
 }
 

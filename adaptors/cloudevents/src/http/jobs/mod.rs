@@ -105,7 +105,8 @@ impl AsRef<[u8]> for ChargedBody {
 
 /// Responds to a read. A large response is refused once half of the budget is used, to leave room for publishers.
 fn charged_response(context: &Context, body: &impl Serialize) -> Result<Response<Body>, Problem> {
-    let mut json = serde_json::to_vec(body).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
+    let mut json =
+        serde_json::to_vec(body).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
     // Like a small request, a small response is always served.
     if json.len() <= 32 * 1024 {
         return Ok(typed_response("application/json", json));
