@@ -2,7 +2,7 @@
 
 import os
 import zlib
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 import schemathesis
 from hypothesis import strategies as st
@@ -13,7 +13,9 @@ schemathesis.openapi.format("cesql", st.sampled_from(["TRUE", "type LIKE 'a%'", 
 
 WAITS = {str(seconds) for seconds in range(301)}
 WITH_TOPICS = ("topic", "slow", "buffer", "lastEventId", "since", "rewind", "filter")
-WITH_MEMBERS = ("ack", "credit", "member", "distribution", "from")
+RETRIES = ("maxAttempts", "scheduleMs")
+WITH_MEMBERS = ("ack", "credit", "member", "distribution", "from", *RETRIES)
+HOUR_MS = 3_600_000
 
 
 def without(query, names):
@@ -32,7 +34,7 @@ def stream(query):
         if query.get("from") == "last_per_topic":
             query["from"] = "latest"
     if "queue" in query:
-        without(query, (*WITH_TOPICS, "group", "member", "distribution", "from"))
+        without(query, (*WITH_TOPICS, "group", "member", "distribution", "from", *RETRIES))
     else:
         query["topic"] = (query.get("topic") or []) + ["t"]
         if "group" in query:
@@ -55,14 +57,14 @@ def stream(query):
 
 
 def member(query):
-    """Filters make a group `filtered`, and it stays as it was made; so each kind and filter has a group of its own. CESQL is for topics."""
+    """Filters make a group `filtered`, and it stays as it was made; so all settings have a group of their own. CESQL is for topics."""
     if "sql" in str(query.get("filter")):
         del query["filter"]
     if query.get("distribution") == "ordered" and query.get("ack") == "auto":
         del query["distribution"]
     if "filter" in query and query.get("distribution") != "ordered":
         query["distribution"] = "filtered"
-    kind = zlib.crc32(ascii((query.get("distribution"), query.get("filter"))).encode())
+    kind = zlib.crc32(ascii([query.get(name) for name in ("distribution", "filter", *RETRIES)]).encode())
     query["group"] = f"{kind:x}-{query['group']}"[:60]
 
 
@@ -114,6 +116,51 @@ def effective(case):
             (case.body.get("protocolsettings") or {}).pop("headerEncoding", None)
 
 
+def due(body):
+    """A job has one time, which is at most ten years away."""
+    if "delay" in body:
+        body.pop("runAt", None)
+    elif "runAt" in body:
+        body["runAt"] = "2030-01-31T09:00:00+01:00"
+
+
+def job(body, index=0):
+    """Its texts become attributes of an event, and their limits count bytes. The ids of an array differ."""
+    for name in ("id", "name", "groupId"):
+        if name in body and not (body[name].isascii() and body[name].isprintable()):
+            body[name] = "t"
+    if "id" in body:
+        body["id"] = f"{index}-{body['id']}"[:4096]
+    due(body)
+
+
+def added(body):
+    for index, one in enumerate(body if isinstance(body, list) else [body]):
+        job(one, index)
+
+
+def rescheduled(body):
+    due(body)
+    if "runAt" not in body:
+        body.setdefault("delay", 0)
+
+
+def scheduled(body):
+    """One timing, which is too slow to flood the server."""
+    if "cron" in body or "every" not in body:
+        body.pop("every", None)
+        body["cron"] = "0 9 1 1 *"
+        if "timezone" in body:
+            body["timezone"] = "Europe/Berlin"
+    else:
+        body.pop("timezone", None)
+        body["every"] = max(body["every"], HOUR_MS)
+    job(body.get("job", {}))
+
+
+BODIES = {"addJobs": added, "rescheduleJob": rescheduled, "setJobSchedule": scheduled}
+
+
 def plain(value):
     """To JSON Schema 5.0 is an integer, to CloudEvents it is not."""
     if isinstance(value, dict):
@@ -146,6 +193,11 @@ def before_call(context, case, kwargs):
     if is_good:
         case.body = plain(case.body)
         effective(case)
+        if operation in BODIES and isinstance(case.body, (dict, list)):
+            BODIES[operation](case.body)
+        if operation == "poll" and any(wildcard in unquote(str(case.path_parameters["topic"])) for wildcard in "*#"):
+            # A group on a pattern starts at the latest event.
+            case.query.pop("from", None)
         config = case.body.get("config") if isinstance(case.body, dict) else None
         if isinstance(config, dict) and {"*", "#"} & set(str(config.get("topic"))):
             # A pattern starts at the latest event, and must not match its dead-letter topic.
