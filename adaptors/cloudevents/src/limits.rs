@@ -86,7 +86,7 @@ pub(crate) const ACKS_BYTES_MAX: usize = 256 * 1024;
 
 /// The length of a job's name or group.
 pub(crate) const JOB_NAME_BYTES_MAX: usize = 256;
-/// The longest delay, backoff or timeout of a job, and the longest interval of a schedule.
+/// The longest delay or timeout of a job, and the longest interval of a schedule.
 pub(crate) const JOB_DURATION_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
 /// The nesting depth of a job's data.
 pub(crate) const JOB_DATA_DEPTH_MAX: usize = 127;

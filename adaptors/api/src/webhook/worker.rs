@@ -259,7 +259,9 @@ impl<H: Handler> Worker<H> {
     }
 
     fn member(&self, group: &GroupSpec, order: DeliveryOrder) -> Member {
-        Member { filter: self.handler.filter(), order, ..Member::of(group.name.clone()) }
+        // The second group's events have passed the filter already.
+        let filter = self.handler.filter().filter(|_| group.topic == self.group.topic);
+        Member { filter, order, ..Member::of(group.name.clone()) }
     }
 
     async fn send(&self, end: End, mut deliveries: Vec<Delivery>) -> Completion {

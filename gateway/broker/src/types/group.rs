@@ -281,7 +281,7 @@ pub enum DeliveryOrder {
     Oldest,
     /// The oldest one, except that delayed retries wait until no other event is ready.
     RetriesLast,
-    /// The newest one that has not been delivered yet. In an ordered group, this is the same as `RetriesLast`.
+    /// The newest one that has not been delivered yet. In an ordered group, the oldest one that is not a delayed retry.
     Newest,
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn select(shard: &Shard, query: &PageQuery, retained: &RetainedQuery)
 }
 
 fn has_stored_event(shard: &Shard, vhost: &Name, name: &Name) -> bool {
-    topic::find(shard, vhost, name).is_some_and(|topic| topic.entries.at_or_after(0).is_some())
+    topic::find(shard, vhost, name).is_some_and(|topic| topic.next_event(0).is_some())
 }
 
 fn event(vhost: &Name, name: &Name, key: RetainedKey<'_>, value: &StoredValue) -> StoredEvent {
