@@ -54,6 +54,20 @@ export type Binding = {
   arguments: Record<string, unknown>;
 };
 
+/** A key whose later events wait for one that has failed. */
+export type BlockedKey = {
+  /** The first 128 bytes of the `partitionkey`. */
+  key: string;
+  /** The offset of the event that blocks the key. */
+  offset: number;
+  /** That event's failed deliveries. */
+  attempts: number;
+  /** The time of its next attempt, unless it is ready or in progress. */
+  next_attempt_ms: number | null;
+  /** The later events of the key that the group has read so far. */
+  waiting: number;
+};
+
 /** A client that has logged in, or a connection that the server itself holds, such as that of a route. The server's own connections have no protocol, transport or addresses. */
 export type Connection = {
   /** The id within the shard, which broker events also use. */
@@ -329,6 +343,8 @@ export type Group = {
   topic: string;
   /** The group's name. */
   name: string;
+  /** `balanced`, `sticky`, `ordered` or `filtered`. */
+  distribution: string;
   /** The offset below which every event is settled. */
   offset: number;
   /** The number of unsettled events. */
@@ -345,6 +361,18 @@ export type Group = {
   filter: string | null;
   /** Events that the topic's own retention removed before the group had settled them. */
   lost: number;
+  /** The delivery limit, if the group has one. */
+  max_attempts: number | null;
+  /** The delays between attempts, unless the group has the default backoff. The last one repeats. */
+  schedule_ms: number[] | null;
+  /** The dead letters that the group keeps. */
+  dead_letters: number;
+  /** The dead letters that their age and size limits have removed. */
+  dead_letters_evicted: number;
+  /** The number of keys of an ordered group that wait for a failed event. */
+  blocked_keys: number;
+  /** Up to 100 of those keys, oldest first. */
+  blocked: BlockedKey[];
   /** The topic for events that run out of attempts. */
   dead_letter_topic: string | null;
   /** The age of the oldest unsettled event. */
@@ -353,6 +381,30 @@ export type Group = {
   counts: Counts;
   /** Event rates. */
   rates: Rates;
+};
+
+/** An event that a group has given up on. */
+export type GroupDeadLetter = {
+  /** The position among the group's dead letters. */
+  offset: number;
+  /** When the group gave up. */
+  time_ms: number;
+  /** `delivery_limit`, `rejected` or `undeliverable`. */
+  reason: string;
+  attempts: number;
+  /** The event. Its `seq` is its offset in the group. */
+  message: Message;
+};
+
+/** A page of a group's dead letters, oldest first. */
+export type GroupDeadLetters = {
+  /** The number of all dead letters. */
+  count: number;
+  /** The dead letters that their age and size limits have removed. */
+  evicted: number;
+  dead_letters: GroupDeadLetter[];
+  /** The value of `after` for the next page. */
+  next: number | null;
 };
 
 export type Handover = {
@@ -870,6 +922,10 @@ export type Redundancy = {
 
 export type Removed = {
   messages?: number;
+};
+
+export type Resent = {
+  resent: number;
 };
 
 export type RetainedMessage = {

@@ -91,9 +91,9 @@ impl Groups {
     }
 
     pub(crate) fn retry_settings(&self, id: QueueId) -> &RetrySettings {
-        static NONE: RetrySettings =
-            RetrySettings { attempts_max: None, schedule_ms: None, is_changed: false };
-        self.retry_settings.get(&id).unwrap_or(&NONE)
+        const NONE: &RetrySettings =
+            &RetrySettings { attempts_max: None, schedule_ms: None, is_changed: false };
+        self.retry_settings.get(&id).unwrap_or(NONE)
     }
 
     pub(crate) fn set_retry_settings(&mut self, id: QueueId, settings: RetrySettings) {
