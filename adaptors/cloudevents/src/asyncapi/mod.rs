@@ -4,10 +4,10 @@ mod addressing;
 mod channels;
 mod embed;
 
-use bytes::Bytes;
+use axum::body::Body;
+use axum::http::Response;
 use framegate_adaptor_api::http::{Client, HttpContext, host_name};
 use framegate_adaptor_api::internal::{Endpoint, Endpoints};
-use framegate_adaptor_api::session::Reservation;
 use framegate_broker::{Kind, Name};
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 use self::addressing::Addressing;
 use self::channels::{Channels, ServerGroups, permitted_actions};
 use crate::http::problem::Problem;
+use crate::http::response::charged_json;
 use crate::limits::ASYNCAPI_TOPICS_MAX;
 
 const DESCRIPTION: &str = "The operations are those of a client: `send` publishes, and `receive` subscribes.";
@@ -23,20 +24,12 @@ const DESCRIPTION: &str = "The operations are those of a client: `send` publishe
 #[derive(Default)]
 struct BuildLock(Mutex<()>);
 
-/// A document that counts against the memory budget until it has been sent.
-struct ChargedDocument {
-    text: String,
-    _reservation: Reservation,
-}
-
-impl AsRef<[u8]> for ChargedDocument {
-    fn as_ref(&self) -> &[u8] {
-        self.text.as_bytes()
-    }
-}
-
 /// Returns the document for a client that reached the server at `url`.
-pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> Result<Bytes, Problem> {
+pub(crate) async fn describe(
+    http: &HttpContext,
+    client: &Client,
+    url: &str,
+) -> Result<Response<Body>, Problem> {
     let lock = http.state().get::<BuildLock>();
     let _building = lock.0.lock().await;
     // The other half is left for publishers.
@@ -61,10 +54,7 @@ pub(crate) async fn describe(http: &HttpContext, client: &Client, url: &str) -> 
     });
     Channels::collect(client, &client.broker.admin().schemas(&client.vhost).list(), &topics, &groups)
         .write(&mut document);
-    let text = document.to_string();
-    let mut reservation = http.budget.reservation();
-    reservation.set(text.capacity());
-    Ok(Bytes::from_owner(ChargedDocument { text, _reservation: reservation }))
+    Ok(charged_json(http, document.to_string().into_bytes()))
 }
 
 /// Describes the listeners, except those that are dedicated to another vhost.

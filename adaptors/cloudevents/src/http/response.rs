@@ -6,6 +6,8 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use bytes::Bytes;
 use framegate_adaptor_api::Warnings;
+use framegate_adaptor_api::http::{HttpContext, SegmentedBody};
+use framegate_adaptor_api::session::Reservation;
 use serde_json::Value;
 
 use crate::codec::ChunkedEvent;
@@ -18,6 +20,27 @@ pub(crate) fn typed_response(content_type: &'static str, body: impl Into<Body>) 
     let mut response = Response::new(body.into());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
+}
+
+struct Charged {
+    json: Vec<u8>,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
+/// Returns a JSON response that counts against the memory budget until it has been sent.
+pub(crate) fn charged_json(http: &HttpContext, mut json: Vec<u8>) -> Response<Body> {
+    json.shrink_to_fit();
+    let mut reservation = http.budget.reservation();
+    reservation.set(json.capacity());
+    let bytes = Bytes::from_owner(Charged { json, _reservation: reservation });
+    // The server would copy a single chunk at once, which ends the charge.
+    typed_response("application/json", Body::new(SegmentedBody::new([bytes])))
 }
 
 pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {

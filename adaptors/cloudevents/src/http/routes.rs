@@ -265,7 +265,7 @@ async fn dispatch(
         Action::Describe => Ok(typed_response("application/json", context.openapi())),
         Action::DescribeChannels => {
             let url = base_url(request.headers());
-            Ok(typed_response("application/json", asyncapi::describe(&context.http, &client, &url).await?))
+            asyncapi::describe(&context.http, &client, &url).await
         }
     }
 }

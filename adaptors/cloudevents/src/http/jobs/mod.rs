@@ -14,7 +14,6 @@ use axum::http::{Response, StatusCode};
 use bytes::Bytes;
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::internal::state_name;
-use framegate_adaptor_api::session::Reservation;
 use framegate_broker::internal::HIDDEN_NAME;
 use framegate_broker::{BrokerError, JobChange, JobError, JobReply, JobRequest, Reply, Request};
 use serde::{Deserialize, Serialize};
@@ -23,7 +22,7 @@ use super::Context;
 use super::input::Route;
 use super::problem::Problem;
 use super::query::Query;
-use super::response::typed_response;
+use super::response::{charged_json, typed_response};
 use super::table::JobAction;
 use crate::limits::JOB_CHANGE_BYTES_MAX;
 
@@ -91,22 +90,9 @@ async fn call(client: &Client, request: JobRequest) -> Result<JobReply, BrokerEr
     }
 }
 
-/// A response body that counts against the memory budget until it has been sent.
-struct ChargedBody {
-    json: Vec<u8>,
-    _reservation: Reservation,
-}
-
-impl AsRef<[u8]> for ChargedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.json
-    }
-}
-
 /// Responds to a read. A large response is refused once half of the budget is used, to leave room for publishers.
 fn charged_response(context: &Context, body: &impl Serialize) -> Result<Response<Body>, Problem> {
-    let mut json =
-        serde_json::to_vec(body).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
+    let json = serde_json::to_vec(body).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
     // Like a small request, a small response is always served.
     if json.len() <= 32 * 1024 {
         return Ok(typed_response("application/json", json));
@@ -115,10 +101,7 @@ fn charged_response(context: &Context, body: &impl Serialize) -> Result<Response
     if budget.used() > budget.max() / 2 {
         return Err(Problem::new(503, "overloaded", "too little memory is free to send the response"));
     }
-    json.shrink_to_fit();
-    let mut reservation = budget.reservation();
-    reservation.set(json.capacity());
-    Ok(typed_response("application/json", Bytes::from_owner(ChargedBody { json, _reservation: reservation })))
+    Ok(charged_json(&context.http, json))
 }
 
 fn no_content() -> Response<Body> {
