@@ -180,10 +180,6 @@ fn dead_letters_leave_by_a_removal_a_discard_or_their_limits() {
     assert_eq!(gateway.http().delete(&format!("{}/dead-letters", paths[0]))["removed"], 2);
     assert_eq!(wait_for_dead_letters(&gateway, &paths[0], 0)["evicted"], 0);
 
-    let topics = gateway.admin().get("/topics");
-    let is_store = |topic: &&Value| topic["name"].to_string().contains(".dead.");
-    let store = topics["topics"].as_array().expect("topics").iter().find(is_store).expect("a store");
-    assert_eq!([&store["age_ms_max"], &store["bytes_max"]], [30 * 86_400_000_u64, 1 << 30]);
     let policy = json!({"pattern": r"^framegate\.topic-backlog\.dead\.", "definition": {"max-age": "1s"}});
     gateway.admin().put("/policies/short", policy);
     assert_eq!(wait_for_dead_letters(&gateway, &paths[1], 0)["evicted"], 2);

@@ -295,7 +295,7 @@ fn uncached_dead_letter_outlives_the_policy_that_gave_it_a_target() {
     }
 }
 
-pub(super) fn change_policy(rig: &mut Rig, change: PolicyChange) {
+fn change_policy(rig: &mut Rig, change: PolicyChange) {
     let (reply, _answer) = oneshot::channel();
     rig.shard.handle(Command::Policy { vhost: name("/"), change, reply }, rig.now);
 }

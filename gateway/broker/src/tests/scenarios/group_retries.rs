@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use super::dead_letters::change_policy;
 use super::groups::{declare, info, join, member, publish, settle, take, texts};
 use super::rig::{Peer, Rig, frame, name, seq};
 use crate::access::Principal;
@@ -18,7 +17,6 @@ use crate::types::external::ExternalMessage;
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member, Retry};
 use crate::types::ids::{Offset, RequestId};
 use crate::types::message::{DeathReason, Origin};
-use crate::types::policy::{Policy, PolicyChange, PolicyKind};
 use crate::types::request::{Consume, Define, Outcome, Query, Request};
 use crate::types::retry_settings::{RetryChange, RetrySettings};
 
@@ -227,6 +225,13 @@ fn a_dead_letter_outlives_its_original_until_its_own_age_limit() {
     settle(&mut rig, &mut peer, 1, &[3], Outcome::Reject);
     texts_after(&mut rig, &mut peer, DEAD_LETTERS_AGE_MS_MAX + 3_600_000);
     assert_eq!(dead_letters(&mut rig, &mut peer), (0, 1));
+
+    let dead = info(&mut rig, &mut peer, "g").dead_letters.expect("a store").topic;
+    peer.user = Principal::internal(name("server"));
+    let Ok(crate::Reply::Topic(store)) = rig.call(&mut peer, Request::Query(Query::Topic(dead))) else {
+        panic!("the store is missing");
+    };
+    assert_eq!([store.age_ms_max, store.bytes_max], [30 * 86_400_000, 1 << 30]);
 }
 
 #[test]
@@ -241,18 +246,6 @@ fn the_ttl_of_a_group_does_not_apply_to_its_dead_letters() {
     assert!(texts_after(&mut rig, &mut peer, 2000).is_empty());
     resend(&mut rig);
     assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["bad"]);
-}
-
-#[test]
-fn a_policy_for_all_topics_leaves_the_dead_letters() {
-    let (mut rig, mut peer) = with_dead_letter();
-    let body = serde_json::json!({"pattern": ".*", "apply-to": "topics", "definition": {"max-age": "1s"}});
-    let policy = Policy::from_json(PolicyKind::Regular, "all", &body).expect("a policy");
-    change_policy(&mut rig, PolicyChange::Put(policy));
-    for _ in 0..3 {
-        assert!(texts_after(&mut rig, &mut peer, 60_000).is_empty());
-    }
-    assert_eq!(dead_letters(&mut rig, &mut peer), (1, 0));
 }
 
 #[test]

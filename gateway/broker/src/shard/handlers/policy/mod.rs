@@ -16,7 +16,6 @@ use crate::shard::ids::is_volatile;
 use crate::shard::log::recovery::StartError;
 use crate::shard::policy::{Object, Target};
 use crate::shared::ObjectKind;
-use crate::types::dead_letter_store::DeadLetterStore;
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::ids::{QueueId, TopicId};
@@ -104,10 +103,6 @@ fn describe(shard: &Shard, vhost: &Name, target: &Target) -> Option<Subject> {
         }
         Target::Topic(id) => {
             let topic = shard.log.logged().topic(*id).filter(|topic| topic.vhost == *vhost)?;
-            // A limit that is meant for every topic must not remove dead letters early.
-            if DeadLetterStore::contains(&topic.spec.name) {
-                return None;
-            }
             (ObjectKind::Topic, &topic.spec.name, topic_class(&topic.spec), true)
         }
     };
