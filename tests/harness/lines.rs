@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use crate::wait::WAIT_MAX;
 
 /// The example plugins that the tests or their server link in addition to the product's protocols.
-pub const EXAMPLES: [&str; 6] = ["lines", "packets", "probe", "redis", "syslog", "tracker"];
+pub const EXAMPLES: [&str; 7] = ["datagrams", "lines", "packets", "probe", "redis", "syslog", "tracker"];
 
 /// A connection that exchanges lines of text.
 pub struct Lines(BufReader<TcpStream>);

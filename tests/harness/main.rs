@@ -18,6 +18,8 @@ mod sequence;
 mod stateful;
 #[path = "../../docs/examples/syslog/src/syslog.rs"]
 mod syslog;
+#[path = "../../docs/examples/tracker.rs"]
+mod tracker;
 
 fn main() -> std::process::ExitCode {
     framegate::main()

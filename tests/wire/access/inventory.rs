@@ -201,7 +201,7 @@ fn the_table_lists_every_command_and_route() {
         }
     }
     for protocol in framegate_adaptor_api::internal::protocols().expect("the registry") {
-        // Only this test program links the tracker, and its session is that of `lines`.
+        // The tracker's session is that of `lines`.
         if protocol.name != "tracker" && !rows.iter().any(|row| row.transport.starts_with(protocol.name)) {
             missing.push(format!("[{}]", protocol.name));
         }

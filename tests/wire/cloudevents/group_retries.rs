@@ -88,6 +88,7 @@ fn a_poison_event_releases_its_key_and_is_resent_to_its_group_alone() {
     nack(&gateway, &next(&gateway, "t"), true);
     let last = next(&gateway, "t");
     assert_eq!((&last["id"], &last["framegateattempt"]), (&json!("poison"), &json!(2)));
+    assert_eq!(gateway.http().get("/v1/topics/t/events?group=g&wait=1"), json!([]));
     let shown = cli(&gateway, &["groups", "show", "t", "g"]);
     assert!(shown.contains("blocked keys 1 distribution ordered max attempts 2"), "{shown}");
     assert!(shown.contains("next attempt k 0 1 1"), "{shown}");

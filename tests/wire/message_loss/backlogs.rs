@@ -51,11 +51,7 @@ fn groups_and_paused_webhooks_keep_their_events_beyond_the_default_limits() {
         let mut listed: Vec<_> =
             listed.map(|p| json!([p["kind"], p["key"], p["count"]]).to_string()).collect();
         listed.sort();
-        assert_eq!(
-            listed,
-            [r#"["group","t",2]"#, r#"["webhook","t",2]"#, r#"["webhook",null,2]"#],
-            "{limit}"
-        );
+        assert_eq!(listed, [r#"["group","t",2]"#, r#"["webhook","*",2]"#, r#"["webhook","t",2]"#], "{limit}");
 
         let events = gateway.http().ok(&format!("{POLL}&wait=30&max=1"), &Value::Null);
         assert_eq!(column(&events, "id"), json!(["1"]), "{limit}");

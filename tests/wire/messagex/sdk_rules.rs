@@ -423,8 +423,8 @@ fn exhausted_messages_are_counted_and_can_be_moved() {
     let row = gateway.http_on("amqp-http").headers(&guest).fetch("/api/queues/%2F/q").json();
     assert_eq!([&row["messages"], &row["messages_ready"]], [4, 1]);
     let table = command("queues q").1.to_lowercase();
-    let last_column: Vec<_> = table.lines().filter_map(|line| line.split_whitespace().last()).collect();
-    assert_eq!(last_column[..2], ["parked", "3"], "{table}");
+    let last_columns: Vec<_> = table.lines().flat_map(|line| line.split_whitespace().skip(5)).collect();
+    assert_eq!(last_columns[..4], ["parked", "delayed", "3", "0"], "{table}");
 
     // The messages that a move skips or cannot place stay parked.
     assert!(command("move q rest --origin other").1.contains("moved 0 messages"));

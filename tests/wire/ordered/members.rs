@@ -41,7 +41,7 @@ fn a_retry_or_an_expired_lease_holds_back_only_its_key() {
 
 #[test]
 fn automatic_acks_are_refused_whether_or_not_the_group_exists() {
-    const REASON: &str = "group 'g' is ordered and requires explicit acks";
+    const REASON: &str = "'g' is ordered and requires explicit acks";
     let gateway = Gateway::start();
     let address = gateway.address("http");
     gateway.http().publish("t", &event("a", 0));

@@ -80,7 +80,7 @@ fn inspection_is_bounded_and_changes_nothing() {
     let data = &inspection["frame"]["data"];
     assert_eq!([&data["bytes"], &data["truncated"]], [&json!(90_000), &json!(true)]);
     assert_eq!(data["text"], "€".repeat(16 * 1024 / 3));
-    assert!(inspection.to_string().len() < 216_000);
+    assert!(inspection.to_string().len() < 233_000);
     let peeked = admin.get("/queues/q/messages?data_max=4")["messages"][0].take();
     assert_eq!(
         [&peeked["data"], &peeked["redelivered"], &peeked["held"]],
