@@ -78,19 +78,23 @@ pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
 /// Ends a pull that has timed out, unless a ready message is about to become deliverable.
 pub(super) fn on_timeout(shard: &mut Shard, id: PullId) {
     let Some(queue) = shard.consumers.pull(id).map(|pull| pull.queue) else { return };
-    if shard.queues.clear_dirty(queue) {
-        dispatch::run(shard, queue);
-        if shard.consumers.pull(id).is_none() {
-            return;
+    // A group that settles events in one dispatch needs another, to see whether that has released a key.
+    let is_group = shard.log.kind(queue) == QueueKind::Group;
+    for _ in 0..if is_group { 2 } else { 1 } {
+        if shard.queues.clear_dirty(queue) {
+            dispatch::run(shard, queue);
+            if shard.consumers.pull(id).is_none() {
+                return;
+            }
         }
     }
     let is_busy = !shard.queues.can_deliver(queue, &shard.log)
         || shard.bodies.is_loading(queue)
         || shard.queues.is_dirty(queue);
-    if is_busy
-        && shard.queues.ready_count(queue, &shard.log) > 0
-        && !shard.ctx.shared.read_alarm.is_raised(BodySource::Queue(queue))
-    {
+    // A group's count is too low while members hold leases of removed events.
+    let has_ready =
+        shard.queues.ready_count(queue, &shard.log) > 0 || (is_group && shard.bodies.is_loading(queue));
+    if is_busy && has_ready && !shard.ctx.shared.read_alarm.is_raised(BodySource::Queue(queue)) {
         shard.ctx.schedule_after(LOADING_POLL_MS, Timer::Pull(id));
     } else {
         reply_empty(shard, id);
