@@ -174,6 +174,20 @@ impl Model {
         changed
     }
 
+    /// Like [`Self::trim_queues`], after a requeue. Its dispatch first expires the heads, which may end the overflow.
+    pub(crate) fn trim_requeued(&mut self) -> bool {
+        let mut has_expired = false;
+        for name in self.queue_names() {
+            let Some(queue) = self.state.queues.get(&name).filter(|q| q.would_exceed_limit(0, 0)) else {
+                continue;
+            };
+            let before = queue.messages.len();
+            self.expire(&name);
+            has_expired |= self.state.queues.get(&name).is_none_or(|q| q.messages.len() < before);
+        }
+        has_expired || self.trim_queues()
+    }
+
     fn drop_overflow_of_idle_queues(&mut self) -> bool {
         let mut changed = false;
         for name in self.queue_names() {

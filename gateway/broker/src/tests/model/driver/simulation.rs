@@ -430,7 +430,7 @@ impl Simulation {
         for request in settlements {
             if self.model.has_overfull_queue() {
                 self.rig.shard.flush_effects();
-                self.validate_connections(Model::trim_queues)?;
+                self.validate_connections(Model::trim_requeued)?;
                 follows_overflow = true;
             }
             if follows_overflow && matches!(&request, Request::Settle(s) if s.outcome == Outcome::Reject) {
