@@ -199,6 +199,16 @@ fn a_wait_ends_with_the_outcome_or_with_the_current_state() {
         [&json!("failed"), &json!("no paper"), &json!(1)]
     );
     assert_eq!(http.fetch("/v1/jobs/missing?wait=300").status, 404);
+
+    http.post(ADD, json!({"id": "cancelled"}));
+    thread::scope(|scope| {
+        let wait = scope.spawn(|| http.fetch("/v1/jobs/cancelled?wait=300").status);
+        wait_until("the wait", || {
+            gateway.admin().get("/connections").to_string().contains("long-poll").then_some(())
+        });
+        assert_eq!(status(&http, "DELETE /v1/jobs/cancelled", &Value::Null), 204);
+        assert_eq!(wait.join().expect("a response"), 404);
+    });
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl CompletionWaits {
         ids.iter().filter_map(|id| self.by_id.remove(id)).collect()
     }
 
-    /// Removes and returns the waits that a job's failure ends.
+    /// Removes and returns the waits that a job's failure or cancellation ends.
     pub(crate) fn take_for_failed_job(&mut self, entry: &JobEntry) -> Vec<CompletionWait> {
         let key = job_key(entry);
         let Some(ids) = self.by_job.get_mut(&key) else { return Vec::new() };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use framegate_frame::{Frame, FrameKind, Limits, names};
 use framegate_storage::StoredBody;
 
+use super::complete::reply_to_waits;
 use super::dlq::rerun_job;
 use super::events::{emit, emit_with_frame};
 use super::fail::discard_job;
@@ -63,6 +64,10 @@ pub(super) fn change_job(
         JobChange::Cancel | JobChange::CancelPending if shard.jobs.attempts.is_pending(&entry) => {
             remove_job(shard, &entry, RemovalReason::JobDeleted);
             emit(shard, &entry, JobEventKind::Removed);
+            if matches!(change, JobChange::CancelPending) {
+                let waits = shard.jobs.waits.take_for_failed_job(&entry);
+                reply_to_waits(shard, &entry, waits, || JobReply::Waited(None));
+            }
         }
         JobChange::Cancel if state == JobState::Completed => remove_completed(shard, &entry),
         JobChange::Promote if state == JobState::Delayed => {

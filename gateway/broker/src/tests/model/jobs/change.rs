@@ -50,6 +50,14 @@ impl Model {
                 }
                 self.remove_job(id);
                 self.expect_job_event(&job.job.queue, Some(id), &JobEventKind::Removed);
+                if matches!(change, JobChange::CancelPending) {
+                    let reply = JobReply::Waited(None);
+                    self.completed.push(super::CompletedJob {
+                        id: JobId::clone(id),
+                        reply,
+                        pass: self.pass(),
+                    });
+                }
             }
             JobChange::Promote if state == JobState::Delayed => self.queue_job(id, now_ms),
             JobChange::Reschedule(at_ms) if is_waiting || state == JobState::Delayed => {

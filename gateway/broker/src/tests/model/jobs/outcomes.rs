@@ -147,7 +147,7 @@ impl Model {
     /// Expects a reply for each wait on a job that has just completed or failed.
     pub(crate) fn resolve_job_waits(&mut self) {
         for CompletedJob { id, reply, pass } in std::mem::take(&mut self.completed) {
-            let has_failed = matches!(reply, JobReply::Failed(_));
+            let has_failed = !matches!(reply, JobReply::Waited(Some(_)));
             let (resolved, others) = std::mem::take(&mut self.job_waits)
                 .into_iter()
                 .partition(|wait| wait.id == id && (wait.ends_at_failure || !has_failed));
