@@ -95,6 +95,11 @@ impl GroupState {
         self.failed.iter().map(|(offset, failed)| (*offset, *failed))
     }
 
+    /// Iterates over the offsets of the failed events from `start` on.
+    pub(crate) fn failed_from(&self, start: u64) -> impl Iterator<Item = u64> + Clone + '_ {
+        self.failed.range(start..).map(|(offset, _)| *offset)
+    }
+
     /// Returns the number of unsettled events that have failed.
     pub(crate) fn failed_count(&self) -> usize {
         self.failed.len()

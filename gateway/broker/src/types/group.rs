@@ -392,7 +392,7 @@ pub struct BlockedKeys {
 /// A key whose later events wait for one that has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlockedKey {
-    /// The first 128 bytes of the `partitionkey`.
+    /// The first 128 bytes of the `partitionkey`. After a restart, it is empty until a member has asked for events.
     pub key: String,
     /// The event that blocks the key.
     pub offset: Offset,

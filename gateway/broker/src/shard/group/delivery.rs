@@ -224,7 +224,8 @@ impl Group {
     }
 
     pub(crate) fn blocked_keys(&self, stored: &GroupState, now: Now) -> BlockedKeys {
-        self.keys.as_ref().map(|keys| keys.describe_blocked(stored, now.wall_ms)).unwrap_or_default()
+        let unread = self.cursor.position();
+        self.keys.as_ref().map(|keys| keys.describe_blocked(stored, unread, now.wall_ms)).unwrap_or_default()
     }
 
     pub(super) fn key_bytes(&self) -> u64 {

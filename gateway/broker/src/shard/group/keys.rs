@@ -117,20 +117,23 @@ impl Keys {
         self.heads.len() as u64 * HEAD_BYTES + self.waiting * WAITING_BYTES
     }
 
-    /// Counts the blocked keys, and describes those with the oldest heads.
-    pub(super) fn describe_blocked(&self, stored: &GroupState, now_ms: u64) -> BlockedKeys {
-        let describe = |&offset: &u64| {
-            let key = self.by_hash.get(self.heads.get(&offset)?.as_ref()?)?;
-            Some(BlockedKey {
-                key: key.name.to_string(),
+    /// Counts the blocked keys, and describes those with the oldest heads. After a restart, the failed events from
+    /// `unread` on block keys whose names are not known yet.
+    pub(super) fn describe_blocked(&self, stored: &GroupState, unread: u64, now_ms: u64) -> BlockedKeys {
+        let describe = |offset: u64| {
+            let key = self.heads.get(&offset).and_then(|hash| self.by_hash.get(hash.as_ref()?));
+            BlockedKey {
+                key: key.map(|key| key.name.to_string()).unwrap_or_default(),
                 offset: Offset(offset),
-                waiting: key.waiting.len() as u64,
+                waiting: key.map_or(0, |key| key.waiting.len() as u64),
                 attempts: stored.attempts(offset),
                 next_attempt_ms: Some(stored.retry_due_ms(offset)).filter(|due_ms| *due_ms > now_ms),
-            })
+            }
         };
-        let oldest = self.blocked.iter().take(BLOCKED_KEYS_LISTED_MAX).filter_map(describe).collect();
-        BlockedKeys { count: self.blocked.len() as u64, oldest }
+        let unnamed = stored.failed_from(unread);
+        let count = (self.blocked.len() + unnamed.clone().count()) as u64;
+        let offsets = self.blocked.iter().copied().chain(unnamed);
+        BlockedKeys { count, oldest: offsets.take(BLOCKED_KEYS_LISTED_MAX).map(describe).collect() }
     }
 
     /// Returns the unsettled waiting offsets, after checking that the tables agree.

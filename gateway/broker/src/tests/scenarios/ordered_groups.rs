@@ -118,6 +118,9 @@ fn a_retry_holds_back_only_its_key_also_after_a_restart() {
     assert_eq!(scene.blocked(), std::slice::from_ref(&blocked));
     assert_eq!(scene.publish(&["b1"]), ["b1"]);
 
+    scene.rig = Rig::on(&scene.rig.store, scene.rig.now);
+    scene.peer = scene.rig.connect();
+    assert_eq!(scene.blocked(), [BlockedKey { key: String::new(), waiting: 0, ..blocked }]);
     scene.restart();
     assert_eq!(scene.received(), ["b1"]);
     assert_eq!(scene.blocked(), std::slice::from_ref(&blocked));

@@ -4,7 +4,7 @@
 
 use super::{Group, GroupKey};
 use crate::tests::model::Model;
-use crate::types::group::BlockedKeys;
+use crate::types::group::{BlockedKey, BlockedKeys};
 
 impl Model {
     fn partition_key(&self, group: &Group, offset: u64) -> Option<&str> {
@@ -55,7 +55,10 @@ impl Model {
     pub(crate) fn check_blocked_keys(&mut self, key: &GroupKey, blocked: &BlockedKeys) -> Result<(), String> {
         let group = self.state.groups.get(key).ok_or(format!("unknown group {key:?}"))?;
         // After a restart, the broker need not know the keys of the events that it has not reached again.
-        let mut failed = group.failed.range(..group.delivered_below).map(|(offset, _)| *offset);
+        let is_unnamed = |key: &BlockedKey| {
+            key.key.is_empty() && key.offset.0 >= group.delivered_below && group.attempts(key.offset.0) > 0
+        };
+        let mut failed = group.failed.keys().copied();
         let is_missing = |offset| {
             self.partition_key(group, offset).is_some()
                 && !blocked.oldest.iter().any(|key| key.offset.0 == offset)
@@ -66,7 +69,7 @@ impl Model {
             let offset = key.offset.0;
             let due_ms = group.failed.get(&offset).map(|retry| retry.latest_ms);
             group.is_unsettled(offset)
-                && self.partition_key(group, offset) == Some(key.key.as_str())
+                && (is_unnamed(key) || self.partition_key(group, offset) == Some(key.key.as_str()))
                 && key.attempts == group.attempts(offset)
                 && key.next_attempt_ms == due_ms.filter(|due_ms| *due_ms > self.now.wall_ms)
         });
