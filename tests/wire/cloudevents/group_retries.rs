@@ -102,7 +102,7 @@ fn a_poison_event_releases_its_key_and_is_resent_to_its_group_alone() {
     assert_eq!((&letter["reason"], &letter["attempts"]), (&json!("delivery_limit"), &json!(2)));
     assert_eq!(letter["message"]["attributes"]["id"], "poison");
     let listed = cli(&gateway, &["groups", "dead-letters", "t", "g"]);
-    assert!(listed.ends_with("delivery_limit 2 t poison \"poison\" 1 dead letter, 0 evicted"), "{listed}");
+    assert!(listed.ends_with("delivery_limit 2 t k poison \"poison\" 1 dead letter, 0 evicted"), "{listed}");
     assert!(cli(&gateway, &["problems"]).contains("group_dead_letters"));
     assert_eq!(gateway.metrics().sum("framegate_group_dead_letters"), 1.0);
     assert_eq!(gateway.metric("framegate_groups_lag_events"), 2.0, "only the other group is behind");

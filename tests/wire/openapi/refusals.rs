@@ -44,6 +44,7 @@ fn a_refusal_names_the_input_and_the_nearest_valid_one() {
         PUT /admin/v1/users/u?password=hunter2 | {} | as the member 'password'
         POST /admin/v1/tokens | {"name": "t", "permissions": [{"raed": ""}]} | 'raed' in 'permissions.0'; did you mean 'read'?
         GET /admin/v1/queues?vhots=a |  | did you mean 'vhost'?
+        GET /v1/topics/t/events?group=g&ordered=true |  | did you mean 'distribution'?
         GET /admin/v1/queues?limit=1 |  | did you mean 'max'?
         GET /admin/v1/routes?all_vhosts=true |  | 'all_vhosts'; this route takes
         GET /admin/v1/whoami?acess_token=hunter2 |  | did you mean 'access_token'?

@@ -3,7 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::adaptor::readable;
-use framegate_adaptor_api::internal::{JOB_STATES, state_name};
+#[cfg(feature = "schema")]
+use framegate_adaptor_api::internal::JOB_STATES;
+use framegate_adaptor_api::internal::state_name;
 use framegate_adaptor_api::payload::{MSGPACK, MediaClass};
 use framegate_broker::{JobId, JobInfo, JobQueueStats, JobReason};
 use serde::Serialize;

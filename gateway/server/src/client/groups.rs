@@ -51,6 +51,7 @@ const DEAD_LETTERS: &Columns<DeadLetter> = &[
     ("reason", |letter| json!(letter.reason), Left),
     ("attempts", |letter| json!(letter.attempts), Right),
     ("topic", |letter| json!(letter.message.keys.first()), Left),
+    ("key", |letter| json!(letter.message.attributes.get("partitionkey")), Left),
     ("id", |letter| json!(letter.message.attributes.get("id")), Left),
     ("data", |letter| json!(letter.message.data), Left),
 ];

@@ -104,7 +104,7 @@ pub(crate) enum ClientCommand {
     Consumers(connections::ConsumersArgs),
     /// List, show or delete the stored sessions of clients.
     Sessions(sessions::SessionsArgs),
-    /// List consumer groups with their lag, or show, seek or delete one.
+    /// List consumer groups with their lag, or manage one's position, retries and dead letters.
     Groups(groups::GroupsArgs),
     /// List, show, add, wait for, reschedule, cancel or retry jobs.
     Jobs(jobs::JobsArgs),

@@ -20,12 +20,13 @@ const SIMILAR_BYTES_MIN: usize = 4;
 /// A longer name is not repeated in a message, because it may be a misplaced token.
 const SHOWN_BYTES_MAX: usize = 31;
 /// Names that other APIs use, and ours for the same purpose.
-const SYNONYMS: [(&str, &[&str]); 6] = [
+const SYNONYMS: [(&str, &[&str]); 7] = [
     ("count", &["max", "limit"]),
     ("cursor", &["from", "after"]),
     ("limit", &["max", "count"]),
     ("max", &["limit", "count"]),
     ("offset", &["from"]),
+    ("ordered", &["distribution"]),
     ("start", &["from"]),
 ];
 
