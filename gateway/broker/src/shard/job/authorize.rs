@@ -12,6 +12,7 @@
 //! - A finished or retried parent omits the result of a child in another queue that does not name its parent,
 //!   if the child was pushed in a later millisecond or the parent has changed its state 20 times.
 
+use std::cell::RefCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -26,6 +27,26 @@ use crate::types::job::JobId;
 use crate::types::name::Name;
 use crate::types::request::{JobChange, JobRequest, JobWatch, NewJob};
 
+/// The last check that has passed. The jobs of a batch mostly share their queue.
+#[derive(Default)]
+struct LastAllowed(RefCell<Option<(Access, Name)>>);
+
+impl LastAllowed {
+    fn check(
+        &self,
+        access: Access,
+        queue: &Name,
+        decide: impl FnOnce() -> Result<(), BrokerError>,
+    ) -> Result<(), BrokerError> {
+        let mut last = self.0.borrow_mut();
+        if last.as_ref().is_none_or(|last| last.0 != access || last.1 != *queue) {
+            decide()?;
+            *last = Some((access, queue.clone()));
+        }
+        Ok(())
+    }
+}
+
 /// Checks every queue, job, schedule and worker that the request names or would change. `is_locked`
 /// returns whether a queue is exclusive to another connection.
 pub(crate) fn authorize(
@@ -36,9 +57,15 @@ pub(crate) fn authorize(
     principal: &Principal,
     is_locked: impl Fn(&Name) -> bool,
 ) -> Result<(), BrokerError> {
-    let check_queue = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
-    let check_stored =
-        |access, queue: &Name| principal.authorize(Action::UseUnnamedQueue(access, queue), vhost);
+    let allowed = LastAllowed::default();
+    let check_queue = |access, queue: &Name| {
+        allowed.check(access, queue, || principal.check(access, Kind::Queue, queue, vhost))
+    };
+    let allowed_stored = LastAllowed::default();
+    let check_stored = |access, queue: &Name| {
+        allowed_stored
+            .check(access, queue, || principal.authorize(Action::UseUnnamedQueue(access, queue), vhost))
+    };
     let may_read_all = principal.may(Action::ReadAllNames, vhost);
     let check_job = |access, id: &JobId| {
         if let Some((_, queue)) = state.jobs.find(vhost, id) {
