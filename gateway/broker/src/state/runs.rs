@@ -18,19 +18,23 @@ impl RangeSet {
         if first >= end {
             return 0;
         }
-        let mut low = first;
         let mut high = end;
         let mut overlap = 0;
-        let before = self.runs.range(..=first).next_back().filter(|r| *r.1 >= first).map(|r| *r.0);
-        let start = before.unwrap_or(first);
-        let touched: Vec<(u64, u64)> = self.runs.range(start..=end).map(|r| (*r.0, *r.1)).collect();
-        for (from, to) in touched {
-            overlap += to.min(end).saturating_sub(from.max(first));
-            low = low.min(from);
-            high = high.max(to);
+        // Merges the touched runs from the right, and extends the leftmost in place if it starts early enough.
+        loop {
+            let Some((&from, to)) = self.runs.range_mut(..=end).next_back().filter(|(_, to)| **to >= first)
+            else {
+                self.runs.insert(first, high);
+                break;
+            };
+            overlap += end.min(*to).saturating_sub(from.max(first));
+            high = high.max(*to);
+            if from <= first {
+                *to = high;
+                break;
+            }
             self.runs.remove(&from);
         }
-        self.runs.insert(low, high);
         let added = end - first - overlap;
         self.count += added;
         added

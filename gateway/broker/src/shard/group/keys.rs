@@ -7,11 +7,13 @@
 //! are settled in order and a crash only shortens the log, so the key resumes at an event from which all later ones follow.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::hash::BuildHasher;
 use std::ops::Range;
 
 use super::sticky::hash_bytes;
 use crate::limits::{BLOCKED_KEYS_LISTED_MAX, GROUP_KEYS_MAX, GROUP_WAITING_MAX};
+use crate::shard::ids::IdMap;
 use crate::state::GroupState;
 use crate::types::group::{BlockedKey, BlockedKeys};
 use crate::types::ids::Offset;
@@ -38,7 +40,9 @@ pub(super) struct Keys {
     /// Two keys with the same hash share their order, which is only stricter.
     by_hash: HashMap<u64, Key>,
     /// The hash of each head's key. An event without a key is a head that nothing waits for.
-    heads: BTreeMap<u64, Option<u64>>,
+    heads: IdMap<u64, Option<u64>>,
+    /// No head is below this, so retention need not look there again.
+    released_below: u64,
     /// The heads of keys that have failed or were refused.
     blocked: BTreeSet<u64>,
     waiting: u64,
@@ -47,6 +51,7 @@ pub(super) struct Keys {
 impl Keys {
     /// Adds an event that is newer than all others. Returns how many events of its key precede it.
     pub(super) fn push(&mut self, offset: u64, key: Option<&str>) -> usize {
+        self.released_below = self.released_below.min(offset);
         let Some(key) = key.filter(|key| !key.is_empty()) else {
             self.heads.insert(offset, None);
             return 0;
@@ -69,13 +74,27 @@ impl Keys {
 
     /// Removes the heads in `settled`, and adds their successors to `ready`.
     pub(super) fn release(&mut self, settled: Range<u64>, stored: &GroupState, ready: &mut BTreeSet<u64>) {
-        while let Some((&offset, &hash)) = self.heads.range(settled.clone()).next() {
-            self.heads.remove(&offset);
-            self.blocked.remove(&offset);
-            if let Some(next) = hash.and_then(|hash| self.pop_waiting(hash, stored)) {
-                self.heads.insert(next, hash);
-                ready.insert(next);
-            }
+        let settled = settled.start.max(self.released_below)..settled.end;
+        if settled.start == self.released_below {
+            self.released_below = settled.end.max(settled.start);
+        }
+        if settled.end.saturating_sub(settled.start) <= self.heads.len() as u64 {
+            settled.for_each(|offset| self.release_head(offset, stored, ready));
+        } else {
+            let heads: Vec<u64> =
+                self.heads.keys().copied().filter(|offset| settled.contains(offset)).collect();
+            heads.into_iter().for_each(|offset| self.release_head(offset, stored, ready));
+        }
+        shrink(&mut self.heads);
+        shrink(&mut self.by_hash);
+    }
+
+    fn release_head(&mut self, offset: u64, stored: &GroupState, ready: &mut BTreeSet<u64>) {
+        let Some(hash) = self.heads.remove(&offset) else { return };
+        self.blocked.remove(&offset);
+        if let Some(next) = hash.and_then(|hash| self.pop_waiting(hash, stored)) {
+            self.heads.insert(next, hash);
+            ready.insert(next);
         }
     }
 
@@ -93,9 +112,6 @@ impl Keys {
             }
         }
         self.by_hash.remove(&hash);
-        if self.by_hash.capacity() > CAPACITY_MIN.max(8 * self.by_hash.len()) {
-            self.by_hash.shrink_to(2 * self.by_hash.len());
-        }
         None
     }
 
@@ -148,5 +164,11 @@ impl Keys {
         let waiting: Vec<u64> = self.by_hash.values().flat_map(|key| &key.waiting).copied().collect();
         assert_eq!(waiting.len() as u64, self.waiting);
         waiting.into_iter().filter(|offset| stored.is_unsettled(*offset)).collect()
+    }
+}
+
+fn shrink<V>(table: &mut HashMap<u64, V, impl BuildHasher>) {
+    if table.capacity() > CAPACITY_MIN.max(8 * table.len()) {
+        table.shrink_to(2 * table.len());
     }
 }
