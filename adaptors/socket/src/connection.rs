@@ -61,7 +61,7 @@ impl SimpleProtocol for Connection {
         match self.reader.read(&self.settings.framing, input, self.packet_bytes_max)? {
             Found::Packet([]) | Found::LastLine([]) => {}
             Found::LastLine(line) if self.may_be_cut(line) => {
-                commands.push(Command::Fail(TRUNCATED), context)
+                commands.push(Command::Fail(TRUNCATED), context);
             }
             Found::Packet(packet) | Found::LastLine(packet) => {
                 let attributes = [(DATACONTENTTYPE, self.settings.content_type(packet)), (PEER, &*self.peer)];
