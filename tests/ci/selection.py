@@ -9,7 +9,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 ROWS = [line.split() for line in (ROOT / ".ci/suites").read_text().splitlines() if line and line[0] != "#"]
 SUITES = {row[0] for row in ROWS}
-ALWAYS = {"amqp-python", "crossing", "js-client", "mqtt", "raw-clients", "sse-ws-npm"}
+ALWAYS = {"amqp-python", "crossing", "js-client", "mqtt", "raw-clients", "socket", "sse-ws-npm"}
 
 
 class Selection(unittest.TestCase):

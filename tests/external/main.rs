@@ -121,7 +121,7 @@ fn write_external_project(project: &Path, patch: &str) {
         manifest = manifest.replace(&path, packaged);
     }
     let mut main = fs::read_to_string(project.join("src/main.rs")).expect("source");
-    for name in ["lines", "marked", "packets", "replacement", "resp", "sequence", "stateful", "tracker"] {
+    for name in "datagrams lines marked packets probe replacement resp sequence stateful tracker".split(' ') {
         writeln!(manifest, "[dependencies.{name}]\npath = '{name}'").expect("write failed");
         writeln!(main, "use {} as _;", name.replace('-', "_")).expect("write failed");
     }
@@ -141,7 +141,9 @@ fn write_external_project(project: &Path, patch: &str) {
             r#"name: "stomp", tcp: 61613, websocket: 15674"#,
         ),
     );
+    write_crate(project, "datagrams", include_str!("../harness/datagrams.rs"));
     write_crate(project, "packets", include_str!("../harness/packets.rs"));
+    write_crate(project, "probe", include_str!("../harness/probe.rs"));
     let [(_, codec)] = &code_blocks("docs/operations/engines.md", "file")[..] else {
         panic!("expected one example")
     };

@@ -195,9 +195,13 @@ def before_call(context, case, kwargs):
         effective(case)
         if operation in BODIES and isinstance(case.body, (dict, list)):
             BODIES[operation](case.body)
-        if operation == "poll" and any(wildcard in unquote(str(case.path_parameters["topic"])) for wildcard in "*#"):
-            # A group on a pattern starts at the latest event.
-            case.query.pop("from", None)
+        if {"*", "#"} & set(unquote(str((case.path_parameters or {}).get("topic")))):
+            if operation == "poll":
+                # A group on a pattern starts at the latest event.
+                case.query.pop("from", None)
+            else:
+                # Schemathesis reuses the values of a path that has succeeded, but only a poll takes a pattern.
+                case.path_parameters["topic"] = "t"
         config = case.body.get("config") if isinstance(case.body, dict) else None
         if isinstance(config, dict) and {"*", "#"} & set(str(config.get("topic"))):
             # A pattern starts at the latest event, and must not match its dead-letter topic.
