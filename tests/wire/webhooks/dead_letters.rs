@@ -245,6 +245,10 @@ fn a_replay_skips_no_event_that_is_owed() {
             let name = admin.get("/groups")["groups"][0]["name"].take();
             let group = format!("/topics/{topic}/groups/{}", name.as_str().expect("a name"));
             admin.fails(&format!("DELETE {group}"), Value::Null, 409, "framegate webhooks delete");
+            let url = format!("http://{}", gateway.address("http"));
+            let show = ["groups", "show", topic, name.as_str().expect("a name"), "--url", &url];
+            let shown = harness::gateway::run(&show, &[], gateway.home()).1;
+            assert!(shown.contains("distribution") && !shown.contains("max attempts"), "{shown}");
             admin.fails(&format!("POST {group}/seek"), json!({"to": "latest"}), 409, "/replay");
         }
         for (from, expected) in [("latest", &["owed"][..]), (last.as_str(), &["owed", "replayed"][..])] {

@@ -210,7 +210,11 @@ pub(super) fn groups(args: &GroupsArgs) -> Result<Exit, FatalError> {
 }
 
 fn format_group(group: &Group) -> Vec<String> {
-    let mut lines = details(group, &[COLUMNS, RETRY, DETAILS].concat());
+    // A webhook has retry settings of its own, which `framegate webhooks` shows.
+    let is_uuid =
+        |id: &str| id.len() == 36 && id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+    let retry = if group.name.strip_prefix("webhook-").is_some_and(is_uuid) { &[] } else { RETRY };
+    let mut lines = details(group, &[COLUMNS, retry, DETAILS].concat());
     if !group.blocked.is_empty() {
         lines.push(String::new());
         lines.extend(table(&group.blocked, BLOCKED_KEYS));
