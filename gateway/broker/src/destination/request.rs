@@ -251,7 +251,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
             Define::DeleteTopic(name) => require(Access::Configure, Kind::Topic, name),
             Define::Group(spec) => {
                 require_for_group(Access::Configure, &spec.topic)?;
-                // Otherwise a member that is about to be refused would leave a group that nobody reads.
+                // Joining needs `read`. Checking it here keeps a refused client from creating an unused group.
                 if is_pattern(&spec.topic) {
                     require_for_group(Access::Read, &spec.topic)?;
                 }
