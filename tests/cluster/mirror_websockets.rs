@@ -425,3 +425,26 @@ fn publish_through_a_standby_follows_the_subscription_before_it() {
     binding.send_text(&event("b").to_string());
     assert_eq!(binding.message()["id"], "b");
 }
+
+#[test]
+fn cursors_and_loss_notices_pass_through_a_standby() {
+    let nats = Nats::single();
+    let [_owner, standby] = start(&nats, "");
+    let mut socket = connect(&standby);
+    let before = standby.http().get("/v1/topics/t.*/cursor")["cursor"].take();
+    ok(&mut socket, publish_op("t.a", "deleted"));
+    standby.admin().delete("/topics/t.a");
+    let after = standby.http().get("/v1/topics/t.*/cursor")["cursor"].take();
+    ok(&mut socket, publish_op("t.a", "kept"));
+    for (row, (from, is_lost)) in
+        [(before, true), (json!("2020-01-01T00:00:00Z"), true), (after, false)].into_iter().enumerate()
+    {
+        let page = ok(&mut socket, json!({"op": "history", "topic": "t.a", "from": from}));
+        assert_eq!((&page["events"][0]["id"], page["lost"] == true), (&json!("kept"), is_lost), "{from}");
+        let subscribe = json!({"op": "subscribe", "sub": "s", "topic": "t.*", "from": from});
+        assert_eq!(ok(&mut connect(&standby), subscribe)["lost"], is_lost, "{from}");
+        let group = format!("g{row}");
+        let join = json!({"op": "subscribe", "sub": "s", "topic": "t.a", "group": group, "ack": "explicit", "from": from});
+        assert_eq!(ok(&mut connect(&standby), join)["lost"] == true, is_lost, "{from}");
+    }
+}

@@ -34,6 +34,8 @@ pub(crate) struct Consumer {
     pub(crate) start: Option<Box<StreamOptions>>,
     /// The charge for the filter of a group's member.
     pub(crate) memory: Held,
+    /// Whether the member has created its group, which lacks events from the requested start on.
+    pub(crate) is_start_lost: bool,
 }
 
 #[derive(Debug, Default)]
@@ -114,7 +116,10 @@ impl Consumers {
         let phase = Phase::Starting(Vec::new());
         let start = Some(Box::new(start));
         let memory = Held::default();
-        self.by_id.insert(id, Consumer { tag, queue, auto_ack, prefetch, accept, phase, start, memory });
+        self.by_id.insert(
+            id,
+            Consumer { tag, queue, auto_ack, prefetch, accept, phase, start, memory, is_start_lost: false },
+        );
         Some(id)
     }
 

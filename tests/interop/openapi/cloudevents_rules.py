@@ -26,8 +26,8 @@ def without(query, names):
 def stream(query):
     """One source: a queue, a group of one topic, or topics; and what belongs to it."""
     if ".0:" in str(query.get("from")):
-        # Cursors come from the server, and a group takes none.
-        query["from"] = "latest" if "group" in query else "a.0:0"
+        # Cursors come from the server.
+        query["from"] = "a.0:0"
     if "queue" in query or "group" in query:
         without(query, ("presence", "live", "end"))
         query.setdefault("ack", "auto")

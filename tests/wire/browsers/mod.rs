@@ -17,6 +17,7 @@ mod loss_notices;
 mod origins;
 mod passwords;
 mod polls;
+mod positions;
 mod presence;
 mod presence_events;
 mod reconnects;

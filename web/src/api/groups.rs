@@ -6,6 +6,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use framegate_adaptor_api::Warnings;
 use framegate_broker::internal::{DeadLetter, DeadLetterStore, RetryChange};
 use framegate_broker::{Browsed, Define, Envelope, GroupStart, Offset, Reply, Seq};
 use framegate_management::Error;
@@ -58,19 +59,22 @@ pub(super) struct SeekBody {
     to: Option<String>,
     offset: Option<u64>,
     time_ms: Option<u64>,
+    /// Continues after the event with this cursor.
+    cursor: Option<String>,
 }
 
 impl SeekBody {
     fn position(&self) -> Result<GroupStart, Error> {
-        match (self.to.as_deref(), self.offset, self.time_ms) {
-            (Some("earliest"), None, None) => Ok(GroupStart::Earliest),
-            (Some("latest"), None, None) => Ok(GroupStart::Latest),
-            (Some(to), None, None) => {
+        match (self.to.as_deref(), self.offset, self.time_ms, &self.cursor) {
+            (Some("earliest"), None, None, None) => Ok(GroupStart::Earliest),
+            (Some("latest"), None, None, None) => Ok(GroupStart::Latest),
+            (Some(to), None, None, None) => {
                 Err(Error::bad_request(format!("invalid to {to:?}: expected earliest or latest")))
             }
-            (None, Some(offset), None) => Ok(GroupStart::Offset(Offset(offset))),
-            (None, None, Some(time_ms)) => Ok(GroupStart::Time(time_ms)),
-            _ => Err(Error::bad_request("expected exactly one of to, offset and time_ms")),
+            (None, Some(offset), None, None) => Ok(GroupStart::Offset(Offset(offset))),
+            (None, None, Some(time_ms), None) => Ok(GroupStart::Time(time_ms)),
+            (None, None, None, Some(cursor)) => Ok(GroupStart::After(cursor.parse()?)),
+            _ => Err(Error::bad_request("expected exactly one of to, offset, time_ms and cursor")),
         }
     }
 }
@@ -80,8 +84,14 @@ async fn seek(admin: Admin, Path((topic, group)): Path<(String, String)>, bytes:
     let topic = name(&topic)?;
     let group = name(&group)?;
     let to = body::<SeekBody>(&bytes)?.position()?;
-    vhost.define(Define::SeekGroup { topic: topic.clone(), group: group.clone(), to }).await?;
-    Ok(Json::ok(vhost.group(&topic, &group).await?))
+    let reply = vhost.define(Define::SeekGroup { topic: topic.clone(), group: group.clone(), to }).await?;
+    let mut warnings = Warnings::default();
+    if reply.is_start_lost() {
+        warnings.push(
+            "events from this position on may be missing; the group continues with those that the topic has",
+        );
+    }
+    Ok(Json::ok(warnings.attach(vhost.group(&topic, &group).await?)))
 }
 
 /// A change of a group's retries. An absent setting stays, and `null` restores its default.

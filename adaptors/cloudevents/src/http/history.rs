@@ -1,9 +1,9 @@
-//! Reads and removes the retained events of a topic. A page holds at most 4 MiB plus one event.
+//! Reads and removes the retained events of a topic, and finds their end. A page holds at most 4 MiB plus one event.
 
 use std::collections::VecDeque;
 
 use axum::body::Body;
-use axum::http::Response;
+use axum::http::{HeaderValue, Response, StatusCode, header};
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::internal::task;
 use framegate_broker::internal::EventRemoval;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::problem::Problem;
 use super::query::Query;
-use super::response::batch_response;
+use super::response::{batch_response, json_response, with_loss_notice};
 use crate::codec::Codec;
 use crate::event::Location;
 use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, HISTORY_SEARCHED_MAX};
@@ -76,10 +76,23 @@ pub(crate) async fn read(
         history.events.reverse();
     }
     let events = history.events.iter().filter_map(|event| codec.chunked_history_json(event).ok());
-    let mut response = batch_response(events.collect());
+    let mut response = with_loss_notice(batch_response(events.collect()), history.is_lost);
     if let Some(next) = history.next {
         response.headers_mut().insert(NEXT, next.0.into());
     }
+    Ok(response)
+}
+
+/// Returns the cursor from which a subscriber receives every later event of a topic or pattern.
+pub(crate) async fn current_cursor(client: &Client, pattern: &str) -> Result<Response<Body>, Problem> {
+    let Client { broker, principal, vhost } = client;
+    let pattern = Name::topic_or_pattern(pattern)?;
+    principal
+        .check_patterns(std::slice::from_ref(&pattern), vhost)
+        .inspect_err(|error| client.report_refusal(error))?;
+    let cursor = broker.current_cursor(principal, vhost, &pattern).await?;
+    let mut response = json_response(StatusCode::OK, &json!({"cursor": cursor.to_string()}));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }
 
@@ -94,8 +107,10 @@ async fn find_matches(
     let mut found = VecDeque::new();
     let mut found_bytes = 0;
     let mut searched = 0;
+    let mut has_loss = false;
     let next = 'search: loop {
-        let History { mut events, next } = client.queries().history(query.clone()).await?;
+        let History { mut events, next, is_lost } = client.queries().history(query.clone()).await?;
+        has_loss |= is_lost;
         if is_backwards {
             events.reverse();
         }
@@ -120,7 +135,7 @@ async fn find_matches(
             break None;
         }
     };
-    Ok(History { events: found.into(), next })
+    Ok(History { events: found.into(), next, is_lost: has_loss })
 }
 
 /// Removes the events that the parameter `offset` lists, or else all events.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::problem::Problem;
 use super::query::Query;
-use super::response::batch_response;
+use super::response::{batch_response, with_loss_notice};
 use crate::codec::Codec;
 use crate::event::{Location, Receipt};
 use crate::limits::{ACK_WAIT, DELAY_MAX, POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_MAX};
@@ -71,9 +71,18 @@ pub(crate) async fn poll(
     client: Client,
     poll: PollRequest,
     codec: &Arc<Codec>,
+    stopping: watch::Receiver<bool>,
+) -> Result<Response<Body>, Problem> {
+    let is_lost = poll.source.ensure(&client).await?;
+    Ok(with_loss_notice(fetch(client, poll, codec, stopping).await?, is_lost))
+}
+
+async fn fetch(
+    client: Client,
+    poll: PollRequest,
+    codec: &Arc<Codec>,
     mut stopping: watch::Receiver<bool>,
 ) -> Result<Response<Body>, Problem> {
-    poll.source.ensure(&client).await?;
     // Even with `ack=auto`, a message is leased first, so that it is not lost if it cannot be converted.
     let fetch = Fetch {
         consumer: ConsumerId(0),

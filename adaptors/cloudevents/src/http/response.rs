@@ -43,6 +43,14 @@ pub(crate) fn charged_json(http: &HttpContext, mut json: Vec<u8>) -> Response<Bo
     typed_response("application/json", Body::new(SegmentedBody::new([bytes])))
 }
 
+/// Adds the loss notice of a response that is not a stream, if events from the requested start on may be missing.
+pub(crate) fn with_loss_notice(mut response: Response<Body>, is_lost: bool) -> Response<Body> {
+    if is_lost {
+        response.headers_mut().insert("x-framegate-resume", HeaderValue::from_static("gap"));
+    }
+    response
+}
+
 pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
     let mut response = typed_response("application/json", body.to_string());
     *response.status_mut() = status;

@@ -140,7 +140,10 @@ async fn authorize(
     extensions: &Extensions,
     query: &Query,
 ) -> Result<Client, Problem> {
-    let is_read = matches!(action, Action::Stream | Action::StreamHead | Action::History | Action::Presence);
+    let is_read = matches!(
+        action,
+        Action::Stream | Action::StreamHead | Action::History | Action::Presence | Action::Cursor
+    );
     // The login of a refresh is for its stream, whichever vhost the request names.
     let stream = query.get("stream").filter(|_| action == Action::RefreshStream);
     let stream_vhost =
@@ -151,7 +154,7 @@ async fn authorize(
         || (action == Action::Stream && query.get("queue").or(query.get("group")).is_some())
     {
         super::access::check_consumer(context, headers, extensions)?;
-    } else if action == Action::Stream {
+    } else if matches!(action, Action::Stream | Action::Cursor) {
         super::access::restrict_subscriber(context, headers, extensions, &mut client);
     }
     if let Some(vhost) = query.vhost()? {
@@ -241,6 +244,7 @@ async fn dispatch(
             Ok(json_response(StatusCode::OK, &presence(&client, &PresenceRequest::read(name, query)?).await?))
         }
         Action::History => history::read(&client, name, query, &codec.with_accept(query.accept()?)).await,
+        Action::Cursor => history::current_cursor(&client, name).await,
         Action::RemoveHistory => {
             Ok(json_response(StatusCode::OK, &history::remove(&client, name, query).await?))
         }

@@ -18,6 +18,8 @@ pub(crate) enum Action {
     CallQueue,
     Presence,
     History,
+    /// Returns the current cursor of a topic or pattern.
+    Cursor,
     /// Removes events from a topic.
     RemoveHistory,
     Settle,
@@ -68,6 +70,7 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
     },
     Resource { path: "/v1/topics/{*topic}/request", actions: &[("POST", Action::Call)] },
     Resource { path: "/v1/topics/{*topic}/presence", actions: &[("GET", Action::Presence)] },
+    Resource { path: "/v1/topics/{*topic}/cursor", actions: &[("GET", Action::Cursor)] },
     Resource {
         path: "/v1/topics/{*topic}/history",
         actions: &[("GET", Action::History), ("DELETE", Action::RemoveHistory)],

@@ -130,6 +130,12 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             .error_responses("Refused", COMMON_ERRORS)
             .error_responses("Refused", &[404]),
         Action::History => history(),
+        Action::Cursor => Operation::new("cursor", "Returns the cursor after every event that is confirmed so far")
+            .description("Take it before you read your database, and then subscribe from it. It creates a missing topic, as a subscription does.")
+            .path("topic", "The topic or pattern; escaping slashes is optional", schemas::pattern())
+            .response(200, "The cursor", [(JSON, closed(&["cursor"], json!({"cursor": cursor()})))])
+            .error_responses("Refused", COMMON_ERRORS)
+            .error_responses("Refused", &[404]),
         Action::RemoveHistory => remove_history(),
         Action::Settle => Operation::new("settle", "Settles deliveries from polls and streams")
             .body(true, [(JSON, schema("Settle"))])
@@ -168,6 +174,8 @@ fn describe(action: Action, settings: &Settings) -> Operation {
 }
 
 const STREAM: &str = "text/event-stream";
+const RESUME: &str = "X-Framegate-Resume";
+const GAP: &str = "Present if events from the position `from` on may be missing";
 
 fn topic_operation(id: &str, summary: &str) -> Operation {
     Operation::new(id, summary).path("topic", "The topic; escaping slashes is optional", schemas::topic())
@@ -208,6 +216,7 @@ fn request(operation: Operation) -> Operation {
 
 fn poll_group() -> Operation {
     poll(Operation::new("poll", "Waits for events as a member of a consumer group"))
+        .response_header(200, RESUME, GAP, one_of(&["gap"]))
         .path("topic", "The topic or pattern; escaping slashes is optional", schemas::pattern())
         .required_query("group", "The consumer group, created if it does not exist", schemas::name())
         .query("member", "Member name; a sticky group assigns keys by this name", schemas::name())
@@ -267,6 +276,7 @@ fn history() -> Operation {
             "Zero or more events, each with `framegateoffset`, `framegatecursor` and `framegatetime`",
             [(BATCH, events())],
         )
+        .response_header(200, RESUME, GAP, one_of(&["gap"]))
         .response_header(
             200,
             "Framegate-Next",
@@ -294,7 +304,7 @@ fn remove_history() -> Operation {
 
 /// Adds the parameters that select the events of a stream or a WebSocket.
 fn source(operation: Operation) -> Operation {
-    let from = json!({"anyOf": [schemas::start_position(), one_of(&["last_per_topic"]), {"type": "string", "pattern": "^[0-9a-z]+\\.0:[0-9a-z]+$"}]});
+    let from = json!({"anyOf": [schemas::start_position(), one_of(&["last_per_topic"])]});
     operation
         .query("topic", "Names or patterns, at most 100", json!({"type": "array", "items": schemas::name()}))
         .query("queue", "A queue to consume instead of topics", schemas::name())
@@ -302,8 +312,16 @@ fn source(operation: Operation) -> Operation {
         .query("member", "Name of the member", schemas::name())
         .query("maxAttempts", MAX_ATTEMPTS, schemas::max_attempts())
         .query("scheduleMs", SCHEDULE, schemas::retry_schedule())
-        .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "ordered", "filtered"]))
-        .query("from", "Start position of a subscription or a new group; a group takes neither a cursor nor `last_per_topic`", from)
+        .query(
+            "distribution",
+            "How events are assigned to members",
+            one_of(&["balanced", "sticky", "ordered", "filtered"]),
+        )
+        .query(
+            "from",
+            "Start position of a subscription or a new group; a group does not take `last_per_topic`",
+            from,
+        )
         .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))
         .query("buffer", "Maximum backlog in events for `drop_oldest`", number(1, SLOW_EVENTS_MAX.into()))
         .query("lastEventId", "Alternative to the `Last-Event-ID` header", cursor())
@@ -323,7 +341,7 @@ fn stream(id: &str, summary: &str) -> Operation {
     source(Operation::new(id, summary))
         .description(
             "Name topics (patterns have `*` for one word and `#` for any number) or a queue. `ack`, `credit`, \
-             `member` and `distribution` apply to a queue or group; `slow` and cursors apply to topics.",
+             `member` and `distribution` apply to a queue or group; `slow` and `lastEventId` apply to topics.",
         )
         .query(
             "ack",

@@ -53,7 +53,8 @@ pub(crate) fn accept() -> Value {
 
 pub(crate) fn start_position() -> Value {
     let offset = json!({"type": "string", "pattern": "^offset:[0-9]{1,18}$"});
-    json!({"anyOf": [one_of(&["latest", "earliest"]), offset, time()]})
+    let cursor = json!({"type": "string", "pattern": "^[0-9a-z]{1,13}\\.0:[0-9a-z]{1,13}$"});
+    json!({"anyOf": [one_of(&["latest", "earliest"]), offset, time(), cursor]})
 }
 
 /// An event in the JSON format, whose subject matches the schema `subject`.

@@ -23,7 +23,7 @@ use crate::http::query::Query;
 pub(crate) const NO_SQL: &str = "cannot use the sql dialect in a consumer group";
 
 /// The values that [`parse_start`] accepts, for error messages.
-pub(crate) const START_POSITIONS: &str = "latest, earliest, offset:N or an RFC 3339 time";
+pub(crate) const START_POSITIONS: &str = "latest, earliest, a cursor, offset:N or an RFC 3339 time";
 
 /// A client's request to join a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,12 +64,12 @@ impl Membership {
         Ok(Self { group, member, filters })
     }
 
-    /// Creates the group if it does not exist.
-    pub(crate) async fn ensure(&self, client: &Client) -> Result<(), BrokerError> {
-        if let Some(define) = self.group.define_if_missing(client.call(self.group.lookup()).await)? {
-            client.call(define).await?;
+    /// Creates the group if it does not exist. Returns whether it then lacks events from its requested start on.
+    pub(crate) async fn ensure(&self, client: &Client) -> Result<bool, BrokerError> {
+        match self.group.define_if_missing(client.call(self.group.lookup()).await)? {
+            Some(define) => Ok(client.call(define).await?.is_start_lost()),
+            None => Ok(false),
         }
-        Ok(())
     }
 
     pub(crate) fn member(&self, codec: &Arc<Codec>) -> Member {
@@ -132,13 +132,16 @@ pub(crate) fn restore_filter(text: &str, context: &HttpContext) -> Option<Arc<dy
     Some(member_filter(Name::default(), Name::declared(&topic).ok()?, filters, codec))
 }
 
-/// Parses `latest`, `earliest`, `offset:N` or an RFC 3339 time.
+/// Parses `latest`, `earliest`, a cursor, `offset:N` or an RFC 3339 time.
 pub(crate) fn parse_start(text: &str) -> Option<GroupStart> {
     Some(match (text, text.strip_prefix("offset:")) {
         ("latest", _) => GroupStart::Latest,
         ("earliest", _) => GroupStart::Earliest,
         (_, Some(offset)) => GroupStart::Offset(Offset(offset.parse().ok()?)),
-        (time, None) => GroupStart::Time(u64::try_from(to_unix_ms(time)?).unwrap_or(0)),
+        (_, None) => match text.parse() {
+            Ok(cursor) => GroupStart::After(cursor),
+            Err(_) => GroupStart::Time(u64::try_from(to_unix_ms(text)?).unwrap_or(0)),
+        },
     })
 }
 

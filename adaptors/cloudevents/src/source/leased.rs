@@ -42,10 +42,10 @@ impl Leased {
         }
     }
 
-    /// Creates a missing group. A queue must already exist.
-    pub(crate) async fn ensure(&self, client: &Client) -> Result<(), BrokerError> {
+    /// Creates a missing group, and returns whether its start was lost. A queue must already exist.
+    pub(crate) async fn ensure(&self, client: &Client) -> Result<bool, BrokerError> {
         match self {
-            Self::Queue(_) => Ok(()),
+            Self::Queue(_) => Ok(false),
             Self::Group(membership) => membership.ensure(client).await,
         }
     }

@@ -105,6 +105,7 @@ pub(crate) fn parse_position(text: &str) -> Result<From, Problem> {
         Some(GroupStart::Latest) => Ok(From::Latest),
         Some(GroupStart::Offset(offset)) => Ok(From::Offset(offset)),
         Some(GroupStart::Time(ms)) => Ok(From::Time(ms)),
+        Some(GroupStart::After(_)) => Ok(From::After(text.to_owned())),
         None if text == "last_per_topic" => Ok(From::LastPerTopic),
         None if text.len() > CURSOR_BYTES_MAX => {
             let detail = format!("a cursor of {} bytes is longer than {CURSOR_BYTES_MAX}", text.len());

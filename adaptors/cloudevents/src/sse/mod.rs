@@ -118,9 +118,19 @@ pub(crate) async fn open(
         Source::Leased(leased) => {
             let ends_at = lifetime.map(|lifetime| Instant::now() + lifetime);
             let stopping = client_stopping(&context.http.stopping);
-            let source = QueueSource::start(&client, leased, &request, codec, stopping, ends_at).await?;
+            let (source, is_lost) =
+                QueueSource::start(&client, leased, &request, codec, stopping, ends_at).await?;
             tracked.set_broker_connection(source.connection_id());
-            (Box::new(StreamBody::new(source, &client.principal, options(None))), "exact")
+            let mut options = options(None);
+            if is_lost && request.has_control {
+                let notice =
+                    encode::control(None, &serde_json::json!({"lost": true, "requested": query.get("from")}));
+                options.opening = [options.opening, notice].concat().into();
+            }
+            (
+                Box::new(StreamBody::new(source, &client.principal, options)),
+                if is_lost { "gap" } else { "exact" },
+            )
         }
     };
     let mut response = response(Body::empty(), Some(resumed));

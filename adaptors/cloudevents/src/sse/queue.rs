@@ -72,7 +72,7 @@ async fn call(
 }
 
 impl QueueSource {
-    /// Starts the consumer.
+    /// Starts the consumer. Also returns whether a new group lacks events from its requested start on.
     pub(super) async fn start(
         client: &Client,
         source: &Leased,
@@ -80,15 +80,16 @@ impl QueueSource {
         codec: Arc<Codec>,
         stopping: watch::Receiver<bool>,
         ends_at: Option<Instant>,
-    ) -> Result<Self, BrokerError> {
+    ) -> Result<(Self, bool), BrokerError> {
         let StreamRequest { credit, format, .. } = *request;
         let (connection, mut outbox) = client.connect(&format!("cloudevents sse {}", source.name()))?;
         let mut first = Vec::new();
+        let mut is_lost = false;
         // On the connection, because a mirror passes no other request to the shard's owner.
         if let Leased::Group(membership) = source {
             let found = call(&connection, &mut outbox, membership.group.lookup(), &mut first).await;
             if let Some(define) = membership.group.define_if_missing(found)? {
-                call(&connection, &mut outbox, define, &mut first).await?;
+                is_lost = call(&connection, &mut outbox, define, &mut first).await?.is_start_lost();
             }
         }
         let lease = match (credit, source) {
@@ -108,7 +109,7 @@ impl QueueSource {
         }
         call(&connection, &mut outbox, source.start(consume, &codec), &mut first).await?;
         let later = stream::unfold(outbox, |mut outbox| async move { Some((outbox.recv().await?, outbox)) });
-        Ok(Self {
+        let source = Self {
             settling: None,
             connection,
             effects: stream::iter([first]).chain(later).boxed(),
@@ -121,7 +122,8 @@ impl QueueSource {
             auto_ack: credit.is_none(),
             stopping,
             ends_at,
-        })
+        };
+        Ok((source, is_lost))
     }
 
     pub(super) fn connection_id(&self) -> ConnectionId {

@@ -48,7 +48,7 @@ pub(crate) struct BindingSession {
     publishes: bool,
     /// The user and vhost, once the login has succeeded.
     welcome: Option<Welcome>,
-    /// The outstanding query for the consumer group.
+    /// The outstanding request that finds or creates the consumer group.
     lookup: Option<RequestId>,
     /// Whether the topic subscription has yet to start.
     is_subscribing: bool,
@@ -128,14 +128,18 @@ impl BindingSession {
         out: &mut Outbound,
     ) -> Result<(), BrokerError> {
         let Source::Leased(leased) = self.source.clone() else { return Ok(()) };
+        if result.as_ref().is_ok_and(Reply::is_start_lost) {
+            out.close(close_code::GONE, "events were lost; the group continues with those that remain");
+            return Ok(());
+        }
         let define = match &leased {
             Leased::Group(membership) => membership.group.define_if_missing(result)?,
             Leased::Queue(_) => None,
         };
-        if let Some(define) = define {
-            self.submit(define, out);
+        match define {
+            Some(define) => self.lookup = Some(self.submit(define, out)),
+            None => self.consume(&leased, out),
         }
-        self.consume(&leased, out);
         Ok(())
     }
 }

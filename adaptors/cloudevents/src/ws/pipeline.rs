@@ -65,7 +65,10 @@ pub(super) enum Pending {
 pub(super) enum SubscribeStep {
     FindGroup,
     CreateGroup,
-    Consume,
+    /// Whether the new group lacks events from its requested start on.
+    Consume {
+        is_lost: bool,
+    },
 }
 
 #[derive(Debug)]

@@ -268,8 +268,11 @@ impl JsonSession {
                 }
                 let codec = codec.with_accept(accept);
                 let events = page.events.iter().filter_map(|event| codec.history_json(event).ok());
-                let head =
-                    message("ok", ticket.id.as_deref(), None, json!({"next": page.next.map(|next| next.0)}));
+                let mut members = json!({"next": page.next.map(|next| next.0)});
+                if page.is_lost {
+                    members["lost"] = true.into();
+                }
+                let head = message("ok", ticket.id.as_deref(), None, members);
                 pipeline.complete_segmented(ticket, open_member(head, "events"), array_segments(events));
             }
             (

@@ -110,6 +110,6 @@ pub(super) fn position_text(json: &RawValue) -> Result<String, Problem> {
     super::op::check_tree("from", json)?;
     match serde_json::from_str(json.get()) {
         Ok(From::Text(text) | From::Time { time: text }) => Ok(text),
-        _ => Err(bad_request("invalid from: expected 'latest', 'earliest', 'offset:N' or a time")),
+        _ => Err(bad_request("invalid from: expected 'latest', 'earliest', a cursor, 'offset:N' or a time")),
     }
 }

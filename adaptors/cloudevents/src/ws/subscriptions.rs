@@ -84,7 +84,11 @@ impl Subscriptions {
                 pipeline.submit(membership.group.lookup(), pending(ticket, SubscribeStep::FindGroup), out);
             }
             Source::Leased(queue) => {
-                pipeline.submit(consume(&entry, &queue), pending(ticket, SubscribeStep::Consume), out);
+                pipeline.submit(
+                    consume(&entry, &queue),
+                    pending(ticket, SubscribeStep::Consume { is_lost: false }),
+                    out,
+                );
             }
         }
         if self.entries.len() == self.entries.capacity() {
@@ -109,6 +113,9 @@ impl Subscriptions {
             Ok(Some((request, step))) => {
                 pipeline.submit(request, Pending::Subscribe { ticket, consumer, step }, out);
             }
+            Ok(None) if matches!(step, SubscribeStep::Consume { is_lost: true }) => {
+                pipeline.succeed(ticket, json!({"lost": true}));
+            }
             Ok(None) => pipeline.succeed(ticket, ()),
             Err(problem) => {
                 self.remove(consumer);
@@ -123,18 +130,19 @@ impl Subscriptions {
         step: SubscribeStep,
         result: Result<Reply, BrokerError>,
     ) -> Result<Option<(Request, SubscribeStep)>, Problem> {
-        if let SubscribeStep::Consume = step {
+        if let SubscribeStep::Consume { .. } = step {
             return Ok(result.map(|_| None)?);
         }
         let entry = self.entries.iter().find(|entry| entry.consumer == consumer).ok_or_else(unsubscribed)?;
         let Kind::Leased(group @ Leased::Group(membership)) = &entry.kind else { return Err(unsubscribed()) };
+        let is_lost = result.as_ref().is_ok_and(Reply::is_start_lost);
         let define = match step {
             SubscribeStep::FindGroup => membership.group.define_if_missing(result)?,
             _ => result.map(|_| None)?,
         };
         Ok(Some(match define {
             Some(define) => (define, SubscribeStep::CreateGroup),
-            None => (consume(entry, group), SubscribeStep::Consume),
+            None => (consume(entry, group), SubscribeStep::Consume { is_lost }),
         }))
     }
 

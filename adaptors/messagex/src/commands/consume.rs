@@ -41,7 +41,10 @@ pub(super) fn parse_accept(payload: &Payload<'_>) -> Result<Accept, Failure> {
 }
 
 fn consumer_json(consumer: &Consumer, dialect: Dialect) -> Value {
-    let response = json!({"consumerTag": consumer.tag.as_ref(), "queueName": consumer.queue.as_str()});
+    let mut response = json!({"consumerTag": consumer.tag.as_ref(), "queueName": consumer.queue.as_str()});
+    if consumer.is_start_lost {
+        response["lost"] = true.into();
+    }
     dialect.extend(response, || json!({"prefetchCount": consumer.prefetch}))
 }
 

@@ -84,6 +84,9 @@ impl Handler {
         result: Result<Reply, BrokerError>,
         out: &mut Output<'_>,
     ) {
+        if let Some(consumer) = self.consumers.get_mut(joining.consume.consumer) {
+            consumer.is_start_lost = result.as_ref().is_ok_and(Reply::is_start_lost);
+        }
         let define = match joining.group.take() {
             Some(group) => group.define_if_missing(result),
             None => result.map(|_| None),

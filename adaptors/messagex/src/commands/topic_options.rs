@@ -71,13 +71,16 @@ pub(super) fn parse_start(payload: &Payload<'_>, patterns: &[Name]) -> Result<St
 
 pub(super) fn parse_group_start(payload: &Payload<'_>) -> Result<GroupStart, Failure> {
     let text = payload.text(Key::From).unwrap_or("latest");
+    if let Ok(cursor) = text.parse() {
+        return Ok(GroupStart::After(cursor));
+    }
     match parse_position(text) {
         Some(Start::Latest) => Ok(GroupStart::Latest),
         Some(Start::Earliest) => Ok(GroupStart::Earliest),
         Some(Start::Offset(offset)) => Ok(GroupStart::Offset(offset)),
         Some(Start::Time(ms)) => Ok(GroupStart::Time(ms)),
         _ => {
-            let expected = "latest, earliest, offset:N or an RFC 3339 time";
+            let expected = "latest, earliest, a cursor, offset:N or an RFC 3339 time";
             Err(Failure::field("from", format_args!("must be {expected}, not '{}'", truncated(text))))
         }
     }

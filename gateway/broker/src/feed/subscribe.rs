@@ -19,13 +19,15 @@ pub enum From {
     After(String),
     /// At the first event at or after this time, in Unix milliseconds.
     Time(u64),
+    /// Like `Time`, but begins with a loss notice if events since then may be missing, as a cursor does.
+    CheckedTime(u64),
     /// At the first event that is at most this many milliseconds old.
     Ago(u64),
     /// This many events before the end.
     Last(u32),
     /// At this offset, or silently at the oldest event if it was removed. Requires a single topic.
     Offset(Offset),
-    /// Like `Offset`, but begins with a loss notice if the offset was removed, as a cursor does.
+    /// Like `Offset`, but begins with a loss notice if the offset was removed or lies beyond the topic's end.
     CheckedOffset(Offset),
     /// At the newest retained event of each matching topic, in log order. Every later event follows, without a gap
     /// or a duplicate.
@@ -51,11 +53,12 @@ impl From {
         }
     }
 
-    /// Turns `Offset` into [`CheckedOffset`](Self::CheckedOffset). Other starts are unchanged.
+    /// Turns `Offset` and `Time` into their checked forms. Other starts are unchanged.
     #[must_use]
     pub fn with_loss_notice(self) -> Self {
         match self {
             Self::Offset(offset) => Self::CheckedOffset(offset),
+            Self::Time(time_ms) => Self::CheckedTime(time_ms),
             from => from,
         }
     }

@@ -302,6 +302,25 @@ impl Broker {
         }
     }
 
+    /// Returns the cursor after every event that has been confirmed so far. It creates a missing topic as a
+    /// subscription would, so that the events from now on are kept, but joins no presence.
+    ///
+    /// # Errors
+    /// As for [`subscribe`](Self::subscribe).
+    pub async fn current_cursor(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        pattern: &Name,
+    ) -> Result<feed::Cursor, BrokerError> {
+        self.check_vhost(principal, vhost)?;
+        // `Latest` would give the pattern's last event, which may be too old to resume from.
+        let request = Subscribe::new([pattern.clone()], feed::From::Last(0));
+        let request = AuthorizedSubscribe::new(principal, vhost, request)
+            .inspect_err(|error| self.report_refusal(principal, vhost, error))?;
+        Ok(self.start_subscription(vhost, request).await?.cursor())
+    }
+
     /// Returns a future that wakes the subscribers of busy topics, which the shard otherwise does itself. It passes
     /// their wakers to `wake`, which must wake them all.
     ///

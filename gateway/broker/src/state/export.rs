@@ -398,6 +398,7 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
         bytes: _,
         trimmed_to,
         trimmed_at: _,
+        trimmed_ms: _,
         removed,
         // The envelopes mark these.
         resent: _,

@@ -29,6 +29,7 @@ impl TimeShift {
         }
         for id in state.topics().map(|topic| topic.id).collect::<Vec<_>>() {
             state.topics.update(id, |topic| {
+                self.apply(&mut topic.trimmed_ms);
                 for_each_entry(&mut topic.entries, |offset, entry| {
                     self.apply(&mut entry.time_ms);
                     self.apply_to_envelope(&mut topic.envelopes, offset, &topic.spec.name);

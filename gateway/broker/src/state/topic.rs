@@ -90,6 +90,8 @@ pub(crate) struct TopicState {
     pub(crate) trimmed_to: Lsn,
     /// The LSN of the record that removed it, or 0 if that preceded the loaded snapshot.
     pub(crate) trimmed_at: Lsn,
+    /// The time of that event, or 0 if its removal preceded the loaded snapshot.
+    pub(crate) trimmed_ms: u64,
     /// The offsets that clients have removed, above the newest one that retention has removed.
     pub(super) removed: Option<Box<RangeSet>>,
     /// The offsets of the dead letters that were resent to one group, which no other reader may see.
@@ -111,6 +113,7 @@ impl TopicState {
             bytes: 0,
             trimmed_to: Lsn(0),
             trimmed_at: Lsn(0),
+            trimmed_ms: 0,
             removed: None,
             resent: None,
             envelopes: Envelopes::default(),
@@ -213,6 +216,7 @@ impl TopicState {
             if self.published_at_or_after(number) == number {
                 self.trimmed_to = Lsn(entry.lsn);
                 self.trimmed_at = at;
+                self.trimmed_ms = entry.time_ms;
             }
             self.entries.take(number);
         }

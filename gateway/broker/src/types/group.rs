@@ -11,6 +11,7 @@ use framegate_frame::Frame;
 
 use crate::types::backlog::is_pattern;
 use crate::types::callback::DropGuard;
+use crate::types::cursor::Cursor;
 use crate::types::dead_letter_store::StoredDeadLetters;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, ConsumerId, Offset};
@@ -136,6 +137,8 @@ pub enum GroupStart {
     Offset(Offset),
     /// The first event at or after this time, in ms since the Unix epoch.
     Time(u64),
+    /// The first event after this cursor, or the oldest one if the cursor is not from this log.
+    After(Cursor),
 }
 
 impl GroupStart {
@@ -357,6 +360,8 @@ pub struct GroupInfo {
     pub dead_letters: Option<StoredDeadLetters>,
     /// The members, oldest first.
     pub members: Vec<MemberInfo>,
+    /// In the reply that creates or moves the group, whether events from the requested position on may be missing.
+    pub is_start_lost: bool,
 }
 
 /// Durable, monotonic counts of events that left a group without an ack.
@@ -469,6 +474,8 @@ pub struct History {
     pub events: Vec<SharedEvent>,
     /// The offset of the next page, or `None` if this is the last.
     pub next: Option<Offset>,
+    /// Whether events from the requested start on may be missing, for example because they have expired.
+    pub is_lost: bool,
 }
 
 #[cfg(test)]

@@ -114,7 +114,7 @@ enum Action {
     Seek {
         #[command(flatten)]
         id: Id,
-        /// earliest, latest, offset:N or an RFC 3339 time.
+        /// earliest, latest, a cursor, offset:N or an RFC 3339 time.
         #[arg(value_parser = parse_position)]
         position: Value,
     },
@@ -257,7 +257,10 @@ fn parse_position(text: &str) -> Result<Value, &'static str> {
     if let Some(offset) = keyword.strip_prefix("offset:").and_then(|offset| offset.parse::<u64>().ok()) {
         return Ok(json!({ "offset": offset }));
     }
+    if text.parse::<framegate_broker::feed::Cursor>().is_ok() {
+        return Ok(json!({ "cursor": text }));
+    }
     let time: jiff::Timestamp =
-        text.parse().map_err(|_| "expected earliest, latest, offset:N or an RFC 3339 time")?;
+        text.parse().map_err(|_| "expected earliest, latest, a cursor, offset:N or an RFC 3339 time")?;
     Ok(json!({ "time_ms": time.as_millisecond().max(0) }))
 }

@@ -78,7 +78,7 @@ enum Action {
     DeadLetters {
         /// Id of the webhook.
         id: String,
-        /// Where to start: `earliest`, `latest`, `offset:N` or an RFC 3339 time.
+        /// Where to start: `earliest`, `latest`, a cursor, `offset:N` or an RFC 3339 time.
         #[arg(long, value_name = "POSITION")]
         from: Option<String>,
     },

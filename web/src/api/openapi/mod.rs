@@ -20,7 +20,8 @@ const DESCRIPTION: &str = "Inspects and changes a framegate server or cluster, t
     methods need `administrator`.";
 
 /// The replies to which a handler may add `warnings`.
-const WITH_WARNINGS: [&str; 12] = [
+const WITH_WARNINGS: [&str; 13] = [
+    "Group",
     "Empty",
     "Permission",
     "Policy",

@@ -104,7 +104,10 @@ fn history_returns_a_page_and_the_next_offset() {
     let (id, Request::Query(Query::History(query))) = client.request() else { panic!("no query") };
     assert_eq!((query.from, query.before, query.max), (GroupStart::Time(1000), Some(Offset(9)), 2));
     let events = vec![Arc::new(feed_event(1)), Arc::new(feed_event(2))];
-    client.effect(Effect::Reply(id, Ok(Reply::History(History { events, next: Some(Offset(3)) }))));
+    client.effect(Effect::Reply(
+        id,
+        Ok(Reply::History(History { events, next: Some(Offset(3)), is_lost: false })),
+    ));
     let page = client.message();
     assert_eq!((&page["op"], &page["id"], &page["next"]), (&json!("ok"), &json!(1), &json!(3)));
     assert_eq!((&page["events"][0]["id"], &page["events"][1]["id"]), (&json!("2"), &json!("1")));

@@ -482,7 +482,15 @@ impl RemoteSubscription {
     fn join(&self, id: u64) -> Order {
         let from =
             self.starting.as_ref().map_or(Position::Latest, |starting| Position::encode(&starting.from));
-        Order::Join { id, watch: self.watch.0, principal: encode_principal(&self.principal), from }
+        let checks_time =
+            self.starting.as_ref().is_some_and(|starting| matches!(starting.from, From::CheckedTime(_)));
+        Order::Join {
+            id,
+            watch: self.watch.0,
+            principal: encode_principal(&self.principal),
+            from,
+            checks_time,
+        }
     }
 
     /// Fails the start or the page that the remote subscription waits for. Returns whether there was one.

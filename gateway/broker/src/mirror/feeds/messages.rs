@@ -53,6 +53,9 @@ pub(super) enum Order {
         watch: u32,
         principal: String,
         from: Position,
+        /// Asks for a loss notice after a time. An owner of release 0.1.4 ignores it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        checks_time: bool,
     },
     Leave {
         #[serde(rename = "seat")]
@@ -106,7 +109,7 @@ impl Position {
             From::Latest => Self::Latest,
             From::Earliest => Self::Earliest,
             From::After(text) => Self::After(text.clone()),
-            From::Time(time_ms) => Self::Time(*time_ms),
+            From::Time(time_ms) | From::CheckedTime(time_ms) => Self::Time(*time_ms),
             From::Ago(ms) => Self::Ago(*ms),
             From::Last(count) => Self::Last(*count),
             From::Offset(offset) => Self::Offset(offset.0),
@@ -377,8 +380,13 @@ mod tests {
             (From::LastPerTopic, r#"{"After":"last_per_topic"}"#),
         ] {
             let expected = format!(r#"{{"Join":{{"seat":1,"watch":2,"principal":"{{}}","from":{json}}}}}"#);
-            let order =
-                Order::Join { id: 1, watch: 2, principal: "{}".to_owned(), from: Position::encode(&from) };
+            let order = Order::Join {
+                id: 1,
+                watch: 2,
+                principal: "{}".to_owned(),
+                from: Position::encode(&from),
+                checks_time: false,
+            };
             assert_eq!(serde_json::to_string(&order).unwrap(), expected);
             let Order::Join { from: position, .. } = serde_json::from_str(&expected).unwrap() else {
                 panic!("{json}")

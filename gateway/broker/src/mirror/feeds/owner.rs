@@ -190,8 +190,8 @@ impl Server {
                     self.watch(watch, &vhost, &patterns, after)?;
                 }
                 Order::Unwatch { watch } => self.unwatch(watch),
-                Order::Join { id, watch, principal, from } => {
-                    let from = from.decode();
+                Order::Join { id, watch, principal, from, checks_time } => {
+                    let from = if checks_time { from.decode().with_loss_notice() } else { from.decode() };
                     let principal = self.principals.decode(principal)?;
                     self.join(id, watch, principal, from);
                 }

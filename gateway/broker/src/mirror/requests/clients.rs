@@ -300,7 +300,8 @@ impl Requests {
             (ToMirror::Opened(owner_id), _) => client.owner_id = Some(owner_id),
             (ToMirror::Admitted, Some(session)) => drop(session.submissions.pop_front()),
             (ToMirror::Deferred, Some(session)) => session.on_deferred(),
-            (ToMirror::Effects(effects, pages), Some(session)) => {
+            (ToMirror::Effects(mut effects, pages, lost), Some(session)) => {
+                lost.restore(&mut effects);
                 effects.iter().for_each(|effect| session.on_effect(effect));
                 if let Some(users) = &mut client.users {
                     users.arrived.extend(pages.0);

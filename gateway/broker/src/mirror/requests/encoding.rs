@@ -8,7 +8,7 @@ use bytes::Bytes;
 use framegate_frame::Frame;
 
 use super::call::{Call, Calls};
-use super::message::{PublishResult, PublisherLogin, ToMirror, ToOwner, UserPages};
+use super::message::{LostStarts, PublishResult, PublisherLogin, ToMirror, ToOwner, UserPages};
 use crate::AMQ_TOPIC;
 use crate::mirror::error::{self, intern};
 use crate::mirror::wire::{Reader, Writer};
@@ -164,12 +164,12 @@ structs! {
     Retry { attempts_max, base_ms, max_ms, jitter_percent }
     GroupInfo {
         spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members;
-        filter: None, dead_letters: None, blocked: BlockedKeys::default()
+        filter: None, dead_letters: None, blocked: BlockedKeys::default(), is_start_lost: false
     }
     GroupCounts { lost, skipped, expired, dead_lettered, dropped, dropped_nested, damaged }
     MemberInfo { group, name, connection, consumer, label, user, since_ms, unacked, assigned, state }
     HistoryQuery { topic, from, before, until_ms, max }
-    History { events, next }
+    History { events, next; is_lost: false }
     // The only such reply describes a reply queue, which is declared without properties.
     QueueInfo {
         name, durable, exclusive, auto_delete, ready, unacked, bytes, consumers;
@@ -184,7 +184,7 @@ enums! {
         7 LoginFailed { vhost, label, user, reason }, 8 Publishes(batch)
     }
     ToMirror {
-        0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred, 5 Time(now_ms),
+        0 Opened(id), 1 Admitted, 2 Effects(effects, pages, lost), 3 Ended(error), 4 Deferred, 5 Time(now_ms),
         6 Results(results)
     }
     Call {
@@ -209,7 +209,7 @@ enums! {
     }
     Position { 0 Queue(seq), 1 Topic(topic, offset) }
     CancelReason { 0 QueueDeleted, 1 Interrupted }
-    GroupStart { 0 Earliest, 1 Latest, 2 Offset(offset), 3 Time(time_ms) }
+    GroupStart { 0 Earliest, 1 Latest, 2 Offset(offset), 3 Time(time_ms), 4 After(cursor) }
     Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered, 3 Ordered }
     KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
     MemberState { 0 Healthy, 1 Slow }
@@ -427,6 +427,20 @@ impl Field for UserPages {
             user.info = (!info.is_empty()).then(|| info.into());
         }
         Some(Self(pages))
+    }
+}
+
+impl Field for LostStarts {
+    fn write(&self, out: &mut Writer) {
+        self.0.iter().for_each(|index| index.write(out));
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        let mut indexes = Vec::new();
+        while !input.is_empty() {
+            indexes.push(usize::read(input)?);
+        }
+        Some(Self(indexes))
     }
 }
 

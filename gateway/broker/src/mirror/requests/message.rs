@@ -48,7 +48,7 @@ pub(super) enum ToMirror {
     /// all unanswered and later `Publishes`.
     Deferred,
     /// Effects, and the pages of users for the presence replies among them.
-    Effects(Vec<Effect>, UserPages),
+    Effects(Vec<Effect>, UserPages, LostStarts),
     /// The connection's last message. Unanswered requests fail with this error.
     Ended(BrokerError),
     /// The owner's calendar time in ms. Belongs to no connection.
@@ -82,5 +82,32 @@ impl PublishResult {
     }
 }
 
-/// Must be the last field of a message, because its encoding has an optional end.
+/// The users for the presence replies among a message's effects.
 pub(super) struct UserPages(pub(super) Vec<UserPage>);
+
+/// The indexes of the effects that report a lost start. They end the message, where release 0.1.4 ignores them.
+#[derive(Default)]
+pub(super) struct LostStarts(pub(super) Vec<usize>);
+
+impl LostStarts {
+    pub(super) fn of(effects: &mut [Effect]) -> Self {
+        let flags = effects.iter_mut().map(Self::flag).enumerate();
+        Self(flags.filter_map(|(index, flag)| flag.is_some_and(|flag| *flag).then_some(index)).collect())
+    }
+
+    pub(super) fn restore(self, effects: &mut [Effect]) {
+        for index in self.0 {
+            if let Some(flag) = effects.get_mut(index).and_then(Self::flag) {
+                *flag = true;
+            }
+        }
+    }
+
+    fn flag(effect: &mut Effect) -> Option<&mut bool> {
+        match effect {
+            Effect::Reply(_, Ok(Reply::History(page))) => Some(&mut page.is_lost),
+            Effect::Reply(_, Ok(Reply::Group(info))) => Some(&mut info.is_start_lost),
+            _ => None,
+        }
+    }
+}

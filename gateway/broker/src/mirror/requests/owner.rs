@@ -17,7 +17,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::{Call, RestoreFilter};
 use super::encoding::{decode, encode};
-use super::message::{PublishBatch, ToMirror, ToOwner, UserPages};
+use super::message::{LostStarts, PublishBatch, ToMirror, ToOwner, UserPages};
 use super::publish_server::{self, AdmitPublishes};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
 use crate::access::{AccessRules, Grant, Principal, Revocation};
@@ -336,7 +336,8 @@ impl Client {
             effects.push(effect);
         }
         self.unread_bytes += bytes;
-        ToMirror::Effects(effects, UserPages(pages))
+        let lost = LostStarts::of(&mut effects);
+        ToMirror::Effects(effects, UserPages(pages), lost)
     }
 }
 

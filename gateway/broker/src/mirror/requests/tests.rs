@@ -157,8 +157,8 @@ fn results_of_publishes_keep_their_encoding() {
         assert_same(&decoded[0].reply, &reply);
     }
     let effects = || vec![Effect::Reply(RequestId(1), Ok(Reply::Published(stored())))];
-    let message = ToMirror::Effects(effects(), UserPages(Vec::new()));
-    let ToMirror::Effects(decoded, _) = round_trip(&message, "07020100010001010104010a24000100") else {
+    let message = ToMirror::Effects(effects(), UserPages(Vec::new()), super::message::LostStarts::default());
+    let ToMirror::Effects(decoded, ..) = round_trip(&message, "07020100010001010104010a24000100") else {
         panic!("expected effects")
     };
     assert_same(&decoded, &effects());

@@ -54,6 +54,7 @@ pub(crate) struct PageRead {
 pub(crate) struct HistoryRead {
     pub(crate) events: Vec<StoredEvent>,
     pub(crate) next: Option<Offset>,
+    pub(crate) is_lost: bool,
 }
 
 /// A message selected by a browse or a job query.
@@ -256,7 +257,8 @@ impl Reader {
             Task::History(to, read) => {
                 let ReadEvents { events, failed_at, .. } = self.read_events(read.events);
                 let next = failed_at.map(|(offset, _)| offset).or(read.next);
-                self.commands.send(Command::History { to, history: History { events, next } });
+                self.commands
+                    .send(Command::History { to, history: History { events, next, is_lost: read.is_lost } });
             }
             Task::Values(request, values) => {
                 let _ = request.reply.send(self.read_values(values));

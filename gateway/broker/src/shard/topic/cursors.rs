@@ -11,11 +11,15 @@ use std::collections::BTreeSet;
 
 use framegate_storage::{Generation, Lsn};
 
+use super::time_loss::TimeLoss;
 use crate::feed::{LossKey, LossTable, NAMES_MAX, Run, Runs};
 use crate::record::{FeedRecord, Record};
 use crate::shard::context::Context;
 use crate::shard::log::ShardLog;
+use crate::state::TopicState;
+use crate::types::backlog::is_pattern;
 use crate::types::cursor::Cursor;
+use crate::types::group::GroupStart;
 use crate::types::name::Name;
 use crate::types::presence_key;
 
@@ -30,8 +34,12 @@ pub(super) struct Cursors {
     visible: Lsn,
     /// Increases with every unretained event of this run.
     ordinal: u64,
-    /// The ordinal and position of the latest unretained event, by name.
-    unretained: LossTable<(u64, Lsn)>,
+    /// The ordinal, position and time of the latest unretained event, by name.
+    unretained: LossTable<(u64, Lsn, u64)>,
+    /// The time of the last event of each topic that was deleted in this run.
+    deleted_ms: LossTable<u64>,
+    /// The time at which this run began.
+    started_ms: u64,
 }
 
 impl Cursors {
@@ -43,7 +51,14 @@ impl Cursors {
             log.append_synced(Record::Feed(FeedRecord::Run(run)));
         }
         let runs = Runs::new(claim.generation, &log.logged().feeds.restarts);
-        Self { runs, visible: log.durable_lsn(), ordinal: 0, unretained: LossTable::default() }
+        Self {
+            runs,
+            visible: log.durable_lsn(),
+            ordinal: 0,
+            unretained: LossTable::default(),
+            deleted_ms: LossTable::default(),
+            started_ms: ctx.now.wall_ms,
+        }
     }
 
     pub(super) fn runs(&self) -> &Runs {
@@ -71,12 +86,12 @@ impl Cursors {
     }
 
     /// Counts an unretained event that becomes visible, and returns its cursor.
-    pub(super) fn advance_unretained(&mut self, vhost: &Name, name: &Name) -> Cursor {
+    pub(super) fn advance_unretained(&mut self, vhost: &Name, name: &Name, time_ms: u64) -> Cursor {
         if presence_key::is_reserved(name) {
             // These names would fill the table, after which every pattern would get loss notices.
             self.ordinal += 1;
         } else {
-            self.record_unretained(self.key(vhost, name), self.visible);
+            self.record_unretained(self.key(vhost, name), self.visible, time_ms);
         }
         self.live()
     }
@@ -89,9 +104,16 @@ impl Cursors {
     }
 
     /// Records an unretained event that follows all visible events and those up to `pending`.
-    pub(super) fn record_gap(&mut self, vhost: &Name, name: &Name, pending: Lsn, log: &mut ShardLog) {
+    pub(super) fn record_gap(
+        &mut self,
+        vhost: &Name,
+        name: &Name,
+        pending: Lsn,
+        time_ms: u64,
+        log: &mut ShardLog,
+    ) {
         let key = self.key(vhost, name);
-        if self.record_unretained(key.clone(), self.visible.max(pending)) {
+        if self.record_unretained(key.clone(), self.visible.max(pending), time_ms) {
             log.append(Record::Feed(FeedRecord::Unretained(key, log.open_lsn())));
         }
     }
@@ -104,11 +126,84 @@ impl Cursors {
     }
 
     /// Records an unretained event. Returns whether it is the first for this key in this run.
-    fn record_unretained(&mut self, key: LossKey, position: Lsn) -> bool {
+    fn record_unretained(&mut self, key: LossKey, position: Lsn, time_ms: u64) -> bool {
         self.ordinal += 1;
         let previous = self.unretained.get(&key);
-        self.unretained.raise(key, (self.ordinal, previous.map_or(position, |(_, lsn)| lsn.max(position))));
+        let (_, last_position, last_ms) = previous.unwrap_or_default();
+        self.unretained.raise(key, (self.ordinal, last_position.max(position), last_ms.max(time_ms)));
         previous.is_none()
+    }
+
+    /// Records the time of a deleted topic's last event, unless that is undated.
+    pub(super) fn record_deletion(&mut self, topic: &TopicState) {
+        let time_ms = topic.newest().map_or(topic.trimmed_ms, |(_, entry)| entry.time_ms);
+        if time_ms > 0 {
+            self.deleted_ms.raise(Some((topic.vhost.clone(), topic.spec.name.clone())), time_ms);
+        }
+    }
+
+    /// Returns the offset at which `start` lies within a topic's retained range, and whether events from `start` on
+    /// may be missing.
+    pub(super) fn locate(&self, topic: &TopicState, start: GroupStart, log: &ShardLog) -> (u64, bool) {
+        let first = topic.entries.first();
+        let next = topic.entries.next();
+        let names = std::slice::from_ref(&topic.spec.name);
+        match start {
+            GroupStart::Earliest => (first, false),
+            GroupStart::Latest => (next, false),
+            GroupStart::Offset(offset) => {
+                (offset.0.clamp(first, next), offset.0 > next || topic.has_lost_from(offset.0))
+            }
+            GroupStart::Time(time_ms) => {
+                let mut loss = TimeLoss::new(time_ms);
+                loss.visit(topic);
+                (topic.since(time_ms), self.has_gap_since(&topic.vhost, names, &loss, log, &mut |_| true))
+            }
+            GroupStart::After(cursor) => {
+                match self.has_gap(&topic.vhost, names, cursor, log, &mut |_| true) {
+                    Some(has_gap) => {
+                        (topic.after(cursor.position), has_gap || cursor.position < topic.trimmed_to)
+                    }
+                    None => (first, true),
+                }
+            }
+        }
+    }
+
+    /// Like [`has_gap`](Self::has_gap) for a time, once `loss` has visited the topics. It also covers retention.
+    pub(super) fn has_gap_since(
+        &self,
+        vhost: &Name,
+        patterns: &[Name],
+        loss: &TimeLoss,
+        log: &ShardLog,
+        may_read: &mut dyn FnMut(&Name) -> bool,
+    ) -> bool {
+        let TimeLoss { time_ms, is_certain, undated_to, earlier_to } = *loss;
+        let is_before_run = time_ms <= self.started_ms;
+        if is_certain || (is_before_run && undated_to > earlier_to) {
+            return true;
+        }
+        let history = &log.logged().feeds;
+        let run_start = self.runs.resolve(self.at(earlier_to)).map_or(Lsn(0), |(run, _)| run.first);
+        let mut checked = BTreeSet::new();
+        let mut is_readable =
+            |name: Option<&Name>| name.is_none_or(|name| checked.insert(name.clone()) && may_read(name));
+        patterns.iter().any(|pattern| {
+            let deleted = self.deleted_ms.matching(vhost, pattern).filter(|(_, ms)| *ms >= time_ms);
+            let undated = history.deleted.matching(vhost, pattern);
+            let undated = undated.filter(|(_, last)| is_before_run && *last > earlier_to);
+            if deleted.map(|(name, _)| name).chain(undated.map(|(name, _)| name)).any(&mut is_readable) {
+                return true;
+            }
+            is_pattern(pattern) && {
+                let unretained =
+                    self.unretained.matching(vhost, pattern).filter(|(_, (.., ms))| *ms >= time_ms);
+                let undated = history.unretained.matching(vhost, pattern);
+                let undated = undated.filter(|(_, position)| is_before_run && *position >= run_start);
+                unretained.map(|(name, _)| name).chain(undated.map(|(name, _)| name)).any(&mut is_readable)
+            }
+        })
     }
 
     /// Returns whether events after `cursor` were unretained or deleted with their topic, or `None` if the
@@ -143,7 +238,7 @@ impl Cursors {
                 return false;
             }
             if is_current {
-                self.unretained.matching(vhost, pattern).any(|(name, (latest, position))| {
+                self.unretained.matching(vhost, pattern).any(|(name, (latest, position, _))| {
                     latest > ordinal && position >= cursor.position && is_readable(name)
                 })
             } else {

@@ -13,6 +13,7 @@ mod page_client;
 mod replay;
 mod retention;
 mod start;
+mod time_loss;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -43,12 +44,11 @@ use crate::state::TopicState;
 use crate::topology::{Targets, TopologyEditor};
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::{FeedEvent, detach};
+use crate::types::group::GroupStart;
 use crate::types::history::RemovedEvents;
 use crate::types::ids::{Offset, TopicId, WatchId};
 use crate::types::message::{Envelope, Origin};
 use crate::types::name::Name;
-
-pub(crate) use replay::offset_at;
 
 /// The memory of all plans for replays over many topics.
 const PLANS_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -126,6 +126,11 @@ impl Topics {
         self.cursors.at(position)
     }
 
+    /// Returns the offset at which `start` lies in a topic, and whether events from `start` on may be missing.
+    pub(crate) fn locate(&self, topic: &TopicState, start: GroupStart, log: &ShardLog) -> (u64, bool) {
+        self.cursors.locate(topic, start, log)
+    }
+
     /// Queues an event that was appended to `topic` at `lsn`.
     pub(crate) fn push_retained(
         &mut self,
@@ -182,7 +187,7 @@ impl Topics {
         let retains = |id: &TopicId| log.logged().topic(*id).is_some_and(|topic| topic.spec.name == *name);
         if !targets.topics.iter().any(retains) {
             let pending = self.gated.back().map(|event| event.gate).unwrap_or_default();
-            self.cursors.record_gap(vhost, name, pending, log);
+            self.cursors.record_gap(vhost, name, pending, envelope.time_ms, log);
         }
     }
 
@@ -195,7 +200,7 @@ impl Topics {
             let GatedEvent { gate, vhost, name, retained, envelope, frame } = event;
             let cursor = match retained {
                 Some(_) => self.cursors.advance(gate),
-                None => self.cursors.advance_unretained(&vhost, &name),
+                None => self.cursors.advance_unretained(&vhost, &name, envelope.time_ms),
             };
             // Match again, to include subscriptions that started after the publish was routed.
             let mut matches = SmallVec::new();
@@ -341,6 +346,7 @@ impl Topics {
 
     pub(crate) fn on_topic_deleted(&mut self, topic: &TopicState, log: &ShardLog) {
         self.deletions.record(topic, log);
+        self.cursors.record_deletion(topic);
         self.retention.forget(topic);
     }
 

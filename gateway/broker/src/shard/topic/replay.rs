@@ -213,9 +213,9 @@ impl<'a> ReplayPlanner<'a> {
         let until = query.until_ms.map_or(u64::MAX, |ms| topic.since(ms.saturating_add(1)));
         let before = query.before.map_or(u64::MAX, |offset| offset.0);
         let end = topic.after(self.cursors.visible()).min(until).min(before);
-        let start = match query.from {
-            GroupStart::Latest => newest_page_start(topic, end, max),
-            start => offset_at(topic, start),
+        let (start, is_lost) = match query.from {
+            GroupStart::Latest => (newest_page_start(topic, end, max), false),
+            start => self.cursors.locate(topic, start, self.log),
         };
         let mut events = Vec::new();
         let mut bytes = 0;
@@ -226,12 +226,12 @@ impl<'a> ReplayPlanner<'a> {
                 return None;
             }
             if entry.block == OPEN_BLOCK || events.len() as u64 == max || bytes >= HISTORY_BYTES_MAX {
-                return Some(HistoryRead { events, next: Some(Offset(offset)) });
+                return Some(HistoryRead { events, next: Some(Offset(offset)), is_lost });
             }
             bytes += entry.len as usize;
             events.push(self.stored_event(topic, offset, entry));
         }
-        Some(HistoryRead { events, next: None })
+        Some(HistoryRead { events, next: None, is_lost })
     }
 
     fn stored_event(&self, topic: &TopicState, offset: u64, entry: &TopicEntry) -> StoredEvent {
@@ -244,17 +244,5 @@ impl<'a> ReplayPlanner<'a> {
             origin: Origin { vhost, name, id: topic.id.0, seq: offset },
             key: None,
         }
-    }
-}
-
-/// Resolves a start position to an offset within the topic's retained range.
-pub(crate) fn offset_at(topic: &TopicState, start: GroupStart) -> u64 {
-    let first = topic.entries.first();
-    let next = topic.entries.next();
-    match start {
-        GroupStart::Earliest => first,
-        GroupStart::Latest => next,
-        GroupStart::Offset(offset) => offset.0.clamp(first, next),
-        GroupStart::Time(time_ms) => topic.since(time_ms).clamp(first, next),
     }
 }

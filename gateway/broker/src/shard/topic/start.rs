@@ -7,9 +7,11 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use framegate_storage::Lsn;
+use jiff::Timestamp;
 
 use super::cursors::Cursors;
 use super::matching::MatchingTopics;
+use super::time_loss::TimeLoss;
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{From, Start, Subscribe};
 use crate::shard::log::ShardLog;
@@ -21,7 +23,7 @@ use crate::types::name::Name;
 pub(super) struct StartPosition {
     pub(super) start: Start,
     pub(super) cursor: Cursor,
-    /// The requested cursor, if events after it were lost.
+    /// The requested position, if events after it were lost.
     pub(super) inexact_cursor: Option<String>,
     /// The start takes account of the losses up to this record.
     pub(super) reported_to: Lsn,
@@ -50,8 +52,9 @@ pub(crate) struct StartSearch {
     removed_to: Lsn,
     /// Whether retention has removed the event at the requested offset.
     is_offset_removed: bool,
-    /// Whether the topic of the requested offset has had an event since it was created.
-    has_appended: bool,
+    /// The next offset in the topic of the requested offset.
+    next_offset: u64,
+    time_loss: Option<TimeLoss>,
     /// The position before the oldest event of all topics.
     before_oldest: Lsn,
     /// The position before the earliest event that `first_event` selects.
@@ -71,7 +74,7 @@ impl StartSearch {
         let Subscribe { patterns, from } = authorized.request();
         let first_event = match from {
             From::Latest | From::Earliest => FirstEvent::Oldest,
-            From::Time(time_ms) => FirstEvent::Since(*time_ms),
+            From::Time(time_ms) | From::CheckedTime(time_ms) => FirstEvent::Since(*time_ms),
             From::Ago(ms) => FirstEvent::Since(now_ms.saturating_sub(*ms)),
             From::Offset(offset) | From::CheckedOffset(offset) => FirstEvent::AtOffset(offset.0),
             From::Last(count) => FirstEvent::AmongLast(*count as usize),
@@ -80,7 +83,8 @@ impl StartSearch {
                 text.parse::<Cursor>().map_or(FirstEvent::Oldest, |cursor| FirstEvent::After(cursor.position))
             }
         };
-        let patterns = if *from == From::Latest { &[][..] } else { patterns.as_slice() };
+        let patterns =
+            if matches!(from, From::Latest | From::Last(0)) { &[][..] } else { patterns.as_slice() };
         Self {
             topics: MatchingTopics::new(vhost, patterns, authorized.authorizer(vhost)),
             first_event,
@@ -88,7 +92,12 @@ impl StartSearch {
             reported_to: log.last_lsn(),
             removed_to: Lsn(0),
             is_offset_removed: false,
-            has_appended: false,
+            next_offset: 0,
+            time_loss: if let From::CheckedTime(time_ms) = from {
+                Some(TimeLoss::new(*time_ms))
+            } else {
+                None
+            },
             before_oldest: visible,
             before_first: visible,
             newest: BinaryHeap::new(),
@@ -105,12 +114,15 @@ impl StartSearch {
         self.topics.visit(log.logged(), &mut |topic| {
             self.removed_to = self.removed_to.max(topic.trimmed_to);
             self.before_oldest = self.before_oldest.min(before(topic, 0));
+            if let Some(loss) = &mut self.time_loss {
+                loss.visit(topic);
+            }
             let offset = match self.first_event {
                 FirstEvent::Oldest => return,
                 FirstEvent::Since(time_ms) => topic.since(time_ms),
                 FirstEvent::AtOffset(offset) => {
                     self.is_offset_removed |= topic.has_lost_from(offset);
-                    self.has_appended |= topic.entries.next() > 0;
+                    self.next_offset = self.next_offset.max(topic.entries.next());
                     offset
                 }
                 FirstEvent::After(position) => topic.after(position),
@@ -151,9 +163,19 @@ impl StartSearch {
                     let last = log.logged().feeds.deleted.get(&Some((vhost.clone(), name.clone())));
                     last.is_some_and(|last| last > Lsn(0))
                 };
-                let is_lost =
-                    self.is_offset_removed || (!self.has_appended && request.patterns.iter().any(had_events));
+                let is_lost = self.is_offset_removed
+                    || offset.0 > self.next_offset
+                    || (self.next_offset == 0 && request.patterns.iter().any(had_events));
                 let inexact_cursor = is_lost.then(|| format!("offset:{}", offset.0));
+                StartPosition { inexact_cursor, ..after(before_first) }
+            }
+            From::CheckedTime(time_ms) => {
+                let is_lost = self.time_loss.as_ref().is_some_and(|loss| {
+                    let may_read = &mut |name: &Name| self.topics.may_read(name);
+                    cursors.has_gap_since(vhost, &request.patterns, loss, log, may_read)
+                });
+                let time = i64::try_from(*time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+                let inexact_cursor = is_lost.then(|| time.unwrap_or(Timestamp::MAX).to_string());
                 StartPosition { inexact_cursor, ..after(before_first) }
             }
             From::After(requested) => {

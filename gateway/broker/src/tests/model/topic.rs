@@ -197,7 +197,7 @@ impl Model {
                     self.events[*index].retained.is_some_and(|position| position.offset >= offset.0)
                 });
             }
-            From::CheckedOffset(_) | From::LastPerTopicAfter(_) => {
+            From::CheckedOffset(_) | From::CheckedTime(_) | From::LastPerTopicAfter(_) => {
                 panic!("the driver does not start at {from:?}")
             }
             From::LastPerTopic => {

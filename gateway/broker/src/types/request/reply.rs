@@ -98,6 +98,12 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// Returns whether the request has created or moved a group that lacks events from the requested position on.
+    #[must_use]
+    pub fn is_start_lost(&self) -> bool {
+        matches!(self, Self::Group(info) if info.is_start_lost)
+    }
+
     /// Returns the result of each publish of the request, in order.
     #[must_use]
     pub fn published(&self) -> &[Published] {

@@ -2,13 +2,12 @@
 
 use framegate_storage::Lsn;
 
-use super::query::info_reply;
+use super::query::{info_reply, start_reply};
 use super::{dead_letter_store, filter, pattern, retry_settings};
 use crate::limits::GROUPS_MAX;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::group::GroupView;
 use crate::shard::handlers::{Shard, consume, define, not_found, quota, settle, topic};
-use crate::shard::topic::offset_at;
 use crate::types::backlog::is_pattern;
 use crate::types::dead_letter_store::DeadLetterStore;
 use crate::types::error::{BrokerError, Kind};
@@ -58,8 +57,24 @@ pub(crate) fn declare(
     } else {
         topic::find_or_create(shard, vhost, &spec.topic)?
     };
+    let (_, is_lost) = locate(shard, topic, spec.start);
     let id = insert(shard, vhost, topic, spec)?;
-    Ok(info_reply(shard, id))
+    Ok(start_reply(shard, id, is_lost))
+}
+
+/// Returns the offset of `start` in a topic, and whether events from `start` on may be missing.
+fn locate(shard: &mut Shard, topic: TopicId, start: GroupStart) -> (u64, bool) {
+    if let GroupStart::After(_) = start {
+        // The cursor may be that of an event which was confirmed earlier in this pass.
+        shard.topics.release(&shard.log, &shard.topology, &shard.ctx.shared);
+    }
+    shard.log.logged().topic(topic).map_or((0, false), |topic| shard.topics.locate(topic, start, &shard.log))
+}
+
+/// Like [`locate`], in the topic of a group.
+fn locate_in_group(shard: &mut Shard, id: QueueId, start: GroupStart) -> (u64, bool) {
+    let topic = shard.log.logged().group(id).map(|group| group.topic);
+    topic.map_or((0, false), |topic| locate(shard, topic, start))
 }
 
 /// Creates a group of an existing topic, without checking any limit.
@@ -70,7 +85,7 @@ pub(super) fn insert(
     mut spec: GroupSpec,
 ) -> Result<QueueId, BrokerError> {
     let settings = std::mem::take(&mut spec.retry_settings);
-    let floor = shard.log.logged().topic(topic).map_or(0, |topic| offset_at(topic, spec.start));
+    let (floor, _) = locate(shard, topic, spec.start);
     let id = shard.log.logged().next_group().ok_or(define::IDS_EXHAUSTED)?;
     let spec = Box::new(GroupSpec { start: GroupStart::Offset(Offset(floor)), ..spec });
     let lsn = shard.log.append_synced(Record::DefineGroup { id, topic, vhost: vhost.clone(), spec, floor });
@@ -148,7 +163,7 @@ pub(crate) fn seek(
     position: GroupStart,
 ) -> Result<Reply, BrokerError> {
     let id = find(shard, vhost, topic, name)?;
-    let floor = GroupView::new(shard.log.logged(), id).map_or(0, |view| offset_at(view.topic, position));
+    let (floor, is_lost) = locate_in_group(shard, id, position);
     shard.log.append_synced(Record::SeekGroup { id, floor });
     let holders = settle::revoke_all(shard, id);
     shard.bodies.clear(id);
@@ -161,7 +176,7 @@ pub(crate) fn seek(
         shard.consumers.remove_if_idle(holder);
     }
     shard.queues.mark_dirty(id);
-    Ok(info_reply(shard, id))
+    Ok(start_reply(shard, id, is_lost))
 }
 
 /// Makes the events from `position` on unsettled, and leaves the earlier ones as they are. Like [`seek`], it revokes
@@ -174,8 +189,8 @@ pub(crate) fn replay(
     position: GroupStart,
 ) -> Result<Reply, BrokerError> {
     let id = find(shard, vhost, topic, name)?;
+    let (from, is_lost) = locate_in_group(shard, id, position);
     let Some(view) = GroupView::new(shard.log.logged(), id) else { return Ok(Reply::Done) };
-    let from = offset_at(view.topic, position);
     let floor = from.min(view.group.floor());
     let mut offsets = SeqSet::default();
     for (first, len) in view.group.settled().to_seqs().runs().iter().filter(|(first, _)| *first < from) {
@@ -186,5 +201,5 @@ pub(crate) fn replay(
     if !offsets.is_empty() {
         shard.log.append(Record::SettleGroup { id, outcome: Settled::Acked, offsets });
     }
-    Ok(info_reply(shard, id))
+    Ok(start_reply(shard, id, is_lost))
 }

@@ -45,6 +45,12 @@ pub(super) fn info_reply(shard: &Shard, id: QueueId) -> Reply {
     group_info(shard, id).map_or(Reply::Done, |info| Reply::Group(Box::new(info)))
 }
 
+/// Returns the reply to a request that has set the group's position.
+pub(super) fn start_reply(shard: &Shard, id: QueueId, is_start_lost: bool) -> Reply {
+    group_info(shard, id)
+        .map_or(Reply::Done, |info| Reply::Group(Box::new(GroupInfo { is_start_lost, ..info })))
+}
+
 fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
     let stored = shard.log.logged().group(id)?;
     let group = shard.groups.get(id)?;
@@ -66,6 +72,7 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
         counts: stored.counts,
         dead_letters: describe_dead_letters(shard, stored),
         members: member_infos(shard, id),
+        is_start_lost: false,
     })
 }
 

@@ -236,6 +236,7 @@ pub(super) fn start_offset(topic: &Topic, model: &Model, start: GroupStart) -> u
         GroupStart::Earliest => first,
         GroupStart::Latest => next,
         GroupStart::Offset(offset) => offset.0.clamp(first, next),
+        GroupStart::After(_) => panic!("the driver starts no group at a cursor"),
         GroupStart::Time(time_ms) => {
             let is_at_or_after = |index: &usize| model.events[*index].envelope.time_ms >= time_ms;
             topic.events.iter().position(is_at_or_after).map_or(next, |position| topic.offset_at(position))
