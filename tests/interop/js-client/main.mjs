@@ -10,6 +10,7 @@ import { checkFrameworks } from "./frameworks.mjs";
 import { checkIntegers } from "./integers.mjs";
 import { checkJobCalls } from "./job_calls.mjs";
 import { checkJobs, checkLongJob } from "./jobs.mjs";
+import { checkLoading, checkWaking } from "./loading.mjs";
 import { checkLogins } from "./logins.mjs";
 import { checkLongOrderedHandler, checkOrdered } from "./ordered.mjs";
 import { checkOrigins } from "./origins.mjs";
@@ -43,6 +44,7 @@ async function checkApi() {
   for (const transport of TRANSPORTS) {
     await checkSubscriptions(context, transport);
     await checkEndings(context, transport);
+    await checkLoading(context, transport);
     await checkLogins(context, transport);
     await checkConsumers(context, transport);
     await checkIntegers(context, transport);
@@ -61,6 +63,7 @@ await Promise.all([
   ...TRANSPORTS.map((transport) => checkJobs(context, transport)),
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   ...TRANSPORTS.map((transport) => checkRooms(context, transport)),
+  ...TRANSPORTS.map((transport) => checkWaking(context, transport)),
   checkApi(),
   checkReleased(context),
   checkFallback(context),

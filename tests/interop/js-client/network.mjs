@@ -15,7 +15,7 @@ export class Network {
   rewrite;
   /** The number of connections so far. */
   accepted = 0;
-  /** What the clients have sent, one entry for each connection. @type {{text: string, isOpen: boolean}[]} */
+  /** What the clients have sent, one entry for each connection. @type {{text: string, isOpen: boolean, isAbandoned?: boolean}[]} */
   connections = [];
   /** What the server has sent, if this is a string. @type {string | undefined} */
   responses;
@@ -39,6 +39,11 @@ export class Network {
   /** Counts the requests for event streams and WebSockets. */
   get streams() {
     return this.sent.match(/GET \/v1\/(sse|ws)[? ]/g)?.length ?? 0;
+  }
+
+  /** Lets the open event streams and WebSockets die without a notice, as when a device sleeps. */
+  abandonStreams() {
+    for (const connection of this.connections) connection.isAbandoned = /GET \/v1\/(sse|ws)/.test(connection.text);
   }
 
   /** Resets every connection, and ends the silence. */
@@ -66,8 +71,8 @@ export class Network {
       this.resetAt = undefined;
       client.resetAndDestroy();
     });
-    this.#forward(client, server);
-    this.#forward(server, client);
+    this.#forward(client, server, connection);
+    this.#forward(server, client, connection);
   }
 
   #alter(bytes) {
@@ -76,13 +81,14 @@ export class Network {
     return this.upgrades === "stripped" ? `${bytes}`.replace(/^(upgrade|connection):.*\r\n/gim, "") : "";
   }
 
-  #forward(from, to) {
+  #forward(from, to, connection) {
     this.#sockets.add(from);
-    from.on("data", (bytes) => this.isSilent || to.write(this.#alter(bytes)) || from.pause());
+    const isSilent = () => this.isSilent || connection.isAbandoned;
+    from.on("data", (bytes) => isSilent() || to.write(this.#alter(bytes)) || from.pause());
     to.on("drain", () => from.resume());
     from.on("close", () => {
       this.#sockets.delete(from);
-      if (!this.isSilent) to.destroySoon();
+      if (!isSilent()) to.destroySoon();
     });
   }
 }

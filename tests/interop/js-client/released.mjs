@@ -90,7 +90,7 @@ async function checkUnknownOptions(context, transport) {
     // The server warns too of the options that the client passes on to it.
     const named = () => warnings.flatMap((warning) => /^unknown option "(\w+)"/.exec(warning)?.[1] ?? []).join(" ");
     await until(named, "getToken minimum filters kind last max durable prefetch ephemeral source reason");
-    const known = "from, filter, onLoss, onPresence, onError, end, onEnd";
+    const known = "from, filter, load, onLoss, onPresence, onError, end, onEnd";
     assert.equal(warnings[2], `unknown option "filters": expected one of ${known}`);
   });
 }

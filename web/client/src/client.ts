@@ -7,7 +7,7 @@ import { knownOptions, type OptionKind, unknownOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { isPattern } from "./positions.js";
 import { type Handler, type Settings, type Source, Subscriber } from "./subscriber.js";
-import { checkRange } from "./timers.js";
+import { Backoff, checkRange } from "./timers.js";
 import type { Need } from "./tokens.js";
 import type {
   ClientOptions,
@@ -54,6 +54,8 @@ export class Client {
       this.#pool.suspend("the page is hidden");
     },
     pageshow: () => this.#pool.resume(this.#http),
+    // A connection often dies unnoticed while a device sleeps.
+    visibilitychange: () => globalThis.document?.hidden || this.#pool.check(),
   });
   #state: State = "idle";
   #isClosed = false;
@@ -64,7 +66,7 @@ export class Client {
     this.#checkOptions("client", options);
     this.#checkOptions("backoff", options.backoff);
     this.#pool = new Pool(options, this.#http);
-    for (const [name, listener] of this.#pageListeners) globalThis.addEventListener?.(name, listener);
+    for (const [name, listener] of this.#pageListeners) globalThis.addEventListener?.(name, listener, true);
   }
 
   /** The transport in use. It becomes `sse` when the client finds that WebSockets are blocked. */
@@ -96,10 +98,11 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     options: SubscribeOptions = {},
   ): Subscription {
-    const { from, filter, onLoss, onPresence, onError, end, onEnd } = this.#checkOptions("subscribe", options);
+    const { from, filter, load, onLoss, onPresence, onError, end, onEnd } = this.#checkOptions("subscribe", options);
     if ([end ?? []].flat().some((type) => !type || typeof type !== "string")) throw invalid("end", end, "event types");
+    if (load !== undefined && typeof load !== "function") throw invalid("load", load, "a function");
     if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards");
-    return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError, end, onEnd });
+    return this.#add({ topic }, handler as Handler, { from, filter, load, onLoss, onPresence, onError, end, onEnd });
   }
 
   /**
@@ -207,7 +210,14 @@ export class Client {
     const query = { ...options, filter: options?.filter && JSON.stringify([options.filter].flat()) };
     const [events = [], headers] = await this.#read<HistoryPage<T>["events"]>(topic, "history", query);
     const next = headers?.get("framegate-next");
-    return { events, next: next ? `offset:${next}` : undefined };
+    const isLost = headers?.get("x-framegate-resume") === "gap";
+    return { events, next: next ? `offset:${next}` : undefined, ...(isLost && { lost: true }) };
+  }
+
+  /** Returns the `from` with which a subscription to this topic or pattern receives every later event. */
+  async cursor(topic: string): Promise<string> {
+    const [need, path] = route(topic, "cursor");
+    return (await this.#http.call<{ cursor: string }>(need, { path }))[0].cursor;
   }
 
   /** Lists a page of the users who subscribe to a topic. */
@@ -228,7 +238,7 @@ export class Client {
   /** Ends all subscriptions and calls. The client cannot be used again. */
   close(): void {
     this.#isClosed = true;
-    for (const [name, listener] of this.#pageListeners) globalThis.removeEventListener?.(name, listener);
+    for (const [name, listener] of this.#pageListeners) globalThis.removeEventListener?.(name, listener, true);
     for (const subscriber of this.#pool.subscribers) subscriber.end();
     this.#http.close(closedError("client"));
     this.#updateState();
@@ -252,6 +262,7 @@ export class Client {
       onError,
       warn: (message) => this.#http.reportWarnings({ warnings: [message] }),
       checkOptions: (kind, options) => this.#checkOptions(kind, options),
+      newBackoff: () => new Backoff(this.#http.timers),
       findEvents: async (types) => {
         const filter = { any: types.map((type) => ({ exact: { type } })) };
         return (await this.history(source.topic!, { from: "latest", filter })).events;

@@ -34,11 +34,10 @@ export abstract class Link {
   }
 
   /** Starts, restarts or stops the wait after which a silent connection is closed. */
-  protected watch(isWaiting = true): void {
-    const { timers } = this.http;
+  protected watch(isWaiting = true, waitMs = this.http.timers.silenceMs): void {
     this.#cancelWatchdog?.();
     if (!isWaiting || this.failure) return;
-    this.#cancelWatchdog = timers.after(timers.silenceMs, () => this.close(networkError("the server is silent")));
+    this.#cancelWatchdog = this.http.timers.after(waitMs, () => this.close(networkError("the server is silent")));
   }
 
   /** Handles the server's last message. Whether it still accepts the client shows at the next login. */

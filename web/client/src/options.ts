@@ -17,7 +17,7 @@ const NAMES = {
     "onWarning",
   ],
   backoff: ["min", "max"],
-  subscribe: ["from", "filter", "onLoss", "onPresence", "onError", "end", "onEnd"],
+  subscribe: ["from", "filter", "load", "onLoss", "onPresence", "onError", "end", "onEnd"],
   source: ["queue", "topic", "group", "from", "member", "distribution", "maxAttempts", "scheduleMs", "filter", "accept", "lease"],
   consume: ["concurrency", "retryDelay", "onError"],
   ack: ["result"],

@@ -80,6 +80,12 @@ export class Pool {
     for (const { tokens } of this.#groups) tokens.discard();
   }
 
+  /** Replaces the connections that have died unnoticed, and reconnects without further delay. */
+  check(): void {
+    for (const { transport } of this.#groups) transport.check();
+    this.#http?.timers.endBackoffs();
+  }
+
   /** Closes all connections. The subscriptions keep their positions. */
   suspend(reason: string): void {
     this.#http = undefined;

@@ -85,6 +85,12 @@ export class Socket extends Link {
     });
   }
 
+  /** Closes the socket unless the server answers soon. */
+  check(): void {
+    this.watch(true, this.http.timers.checkMs);
+    this.send({ op: "ping" });
+  }
+
   send(operation: object): void {
     if (!this.failure) this.#socket.send(stringify(operation));
   }

@@ -36,6 +36,11 @@ export class SseTransport implements Transport {
     const key = laneKey(subscriber);
     if (!this.#lanes.get(key)?.remove(subscriber)) this.#lanes.delete(key);
   }
+
+  /** A stream has no ping, so it is replaced. That of a consumer stays, because it may hold unread leased events. */
+  check(): void {
+    for (const [key, lane] of this.#lanes) if (typeof key === "string") lane.replaceStream();
+  }
 }
 
 // Asking for presence shows the user in every topic of the stream.
@@ -64,13 +69,13 @@ class Lane {
 
   add(subscriber: Subscriber): void {
     this.#subscribers.add(subscriber);
-    this.#onChange();
+    this.replaceStream();
   }
 
   /** Returns the number of remaining subscriptions. */
   remove(subscriber: Subscriber): number {
     this.#subscribers.delete(subscriber);
-    this.#onChange();
+    this.replaceStream();
     if (!this.#subscribers.size) {
       this.#main?.close();
       this.#temporary?.close();
@@ -87,7 +92,7 @@ class Lane {
     return subscribers.some((subscriber) => this.#subscribers.has(subscriber));
   }
 
-  #onChange(): void {
+  replaceStream(): void {
     this.#hasChanged = true;
     this.#interrupt?.();
   }
@@ -197,6 +202,7 @@ class Lane {
   #dispatch({ id, topic, event, control }: Message, subscriber: Subscriber): void {
     const { source } = subscriber;
     if (subscriber.credit) {
+      if (control?.lost) subscriber.onLoss(id!);
       if (!event) return;
       subscriber.onDelivery(event, (op, details) => {
         const id = event.framegateackid;

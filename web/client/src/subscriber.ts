@@ -5,6 +5,7 @@ import type { Link } from "./link.js";
 import { isCursor, isPattern, type Start, toStart } from "./positions.js";
 import { messageOf, type Outcome, sendOutcome, type Settle } from "./settlement.js";
 import type { Socket } from "./socket.js";
+import type { Backoff } from "./timers.js";
 import type { Need } from "./tokens.js";
 import type {
   CloudEvent,
@@ -35,6 +36,7 @@ export interface Settings extends SubscribeOptions, ConsumeOptions {
   checkOptions: (kind: "ack" | "nack", options?: object) => void;
   /** Reads the topic's latest events of the given types. */
   findEvents: (types: string[]) => Promise<CloudEvent[]>;
+  newBackoff: () => Backoff;
 }
 
 /** Carries subscriptions over one kind of connection. */
@@ -44,6 +46,8 @@ export interface Transport {
   add(subscriber: Subscriber): void;
   /** Stops calling the subscriber, which may continue on another transport. */
   remove(subscriber: Subscriber): void;
+  /** Makes sure that the connections are alive. */
+  check(): void;
 }
 
 const toUser = ({ user, name, info }: Partial<User>): User => ({ user: user!, name, ...(info && { info }) });
@@ -81,6 +85,8 @@ export class Subscriber implements Subscription {
   #running = 0;
   #isClosing?: boolean;
   #hadLogin?: boolean;
+  /** Whether the first `load` has been queued. */
+  #hasLoaded?: boolean;
   #space?: Promise<void>;
   #onSpace?: () => void;
   #users = new Map<string, User>();
@@ -139,6 +145,9 @@ export class Subscriber implements Subscription {
     this.#hadLogin = !isAnonymous;
     this.state = "up";
     this.#settleReady();
+    // The position is fixed by now, so the events cover every change that `load` does not see.
+    if (this.#settings.load && !this.#hasLoaded) this.#enqueue(() => this.#load());
+    this.#hasLoaded = true;
     const start = this.#uncheckedStart;
     this.#uncheckedStart = undefined;
     if (start) this.#enqueue(() => this.#completeIfLast(start));
@@ -177,9 +186,15 @@ export class Subscriber implements Subscription {
   }
 
   onLoss(cursor: string): void {
-    const { onLoss, onError } = this.#settings;
-    const report = onLoss ?? (() => onError(this.#error("lost", "events may have been lost")));
-    this.#enqueueAt(cursor, () => this.#run(report));
+    const { load, onLoss, onError } = this.#settings;
+    const report = () => onError(this.#error("lost", "events may have been lost"));
+    // A new group has no cursor.
+    if (this.credit) return report();
+    this.#hasLoaded = true;
+    this.#enqueueAt(cursor, async () => {
+      if (onLoss || !load) await this.#run(onLoss ?? report);
+      if (load) await this.#load();
+    });
   }
 
   onDelivery(event: CloudEvent, settle: Settle): void {
@@ -242,6 +257,12 @@ export class Subscriber implements Subscription {
     if (!this.isEnded) void this.#run(() => this.#settings.onPresence?.(update));
   }
 
+  /** Calls `load` until it succeeds, because later events would otherwise change a stale state. */
+  async #load(): Promise<void> {
+    const backoff = this.#settings.newBackoff();
+    while (!this.isEnded && (await this.#run(this.#settings.load!, "load")).error !== undefined) await backoff.wait();
+  }
+
   /** Ends the subscription after its last event, unless it has been closed meanwhile. */
   #complete(cursor: string): void {
     if (this.isEnded) return;
@@ -288,12 +309,12 @@ export class Subscriber implements Subscription {
   }
 
   /** Runs one of the application's callbacks, and returns its result or the message of its exception. */
-  async #run(callback: () => unknown): Promise<{ result?: unknown; error?: string }> {
+  async #run(callback: () => unknown, name = "handler"): Promise<{ result?: unknown; error?: string }> {
     try {
       return { result: await callback() };
     } catch (cause) {
       const error = messageOf(cause);
-      this.#settings.onError(this.#error("handler", `the handler failed: ${error}`, { cause }));
+      this.#settings.onError(this.#error(name, `the ${name} failed: ${error}`, { cause }));
       return { error };
     }
   }

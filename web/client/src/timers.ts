@@ -7,19 +7,23 @@ export class Timers {
   readonly silenceMs: number;
   /** The wait for a WebSocket to open, if SSE can replace it. Some proxies leave an upgrade unanswered. */
   readonly openMs: number;
+  /** The wait for the answer to a ping, when a page has become visible. */
+  readonly checkMs: number;
   readonly minMs: number;
   readonly maxMs: number;
-  readonly #pending = new Set<() => void>();
+  /** Each timer, and whether it is a delay between attempts that the client has chosen itself. */
+  readonly #pending = new Map<() => void, boolean>();
 
   constructor({ silenceTimeout = 45_000, backoff: { min = 500, max = 15_000 } = {} }: ClientOptions) {
     this.silenceMs = checkRange("silenceTimeout", silenceTimeout, 1, 2e9);
     this.openMs = Math.min(silenceTimeout, 10_000);
+    this.checkMs = Math.min(silenceTimeout, 3000);
     this.minMs = checkRange("backoff.min", min, 1, 2e9);
     this.maxMs = checkRange("backoff.max", max, 1, 2e9);
   }
 
   /** Calls `action` after a delay. Returns a function that cancels it. */
-  after(ms: number, action: () => void): () => void {
+  after(ms: number, action: () => void, isBackoff = false): () => void {
     const cancel = () => {
       clearTimeout(timer);
       this.#pending.delete(fire);
@@ -29,13 +33,18 @@ export class Timers {
       action();
     };
     const timer = setTimeout(fire, ms);
-    this.#pending.add(fire);
+    this.#pending.set(fire, isBackoff);
     return cancel;
   }
 
   /** Ends every delay and timeout now, which abandons the current connections. */
   expire(): void {
-    for (const fire of [...this.#pending]) fire();
+    for (const [fire] of [...this.#pending]) fire();
+  }
+
+  /** Starts the attempts that are waiting for their turn. */
+  endBackoffs(): void {
+    for (const [fire, isBackoff] of [...this.#pending]) if (isBackoff) fire();
   }
 }
 
@@ -57,7 +66,7 @@ export class Backoff {
     const delayMs = (ceilingMs * (1 + Math.random())) / 2 + (error?.retryAfter ?? 0);
     // The attempt after a denial has another token, and need not wait.
     if (this.#failures++ || !error || !isDenial(error)) {
-      await new Promise<void>((resolve) => this.#timers.after(Math.min(delayMs, limitMs), resolve));
+      await new Promise<void>((resolve) => this.#timers.after(Math.min(delayMs, limitMs), resolve, !error?.retryAfter));
     }
     this.#attemptedAt = Date.now();
   }

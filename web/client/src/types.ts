@@ -85,7 +85,12 @@ export type From = "latest" | "earliest" | "last_per_topic" | (string & {}) | Da
 export interface SubscribeOptions {
   from?: From;
   filter?: Filter | Filter[];
-  /** Called in order with the events where some may be missing. Without it, a loss goes to `onError`. */
+  /**
+   * Loads the application's state, at the start and after each loss. Events wait until it has succeeded, and some may
+   * be older than what it has loaded. If it throws, the error goes to `onError`, and it is called again.
+   */
+  load?: () => unknown;
+  /** Called in order with the events where some may be missing. Without it or `load`, a loss goes to `onError`. */
   onLoss?: () => unknown;
   /** Follows the users of a topic without wildcards. */
   onPresence?: (change: PresenceChange) => void;
@@ -101,7 +106,7 @@ export type ConsumeSource =
   | {
       topic: string;
       group: string;
-      /** The start of a new group: `latest`, `earliest`, an RFC 3339 time or `offset:N`. */
+      /** The start of a new group: `latest`, `earliest`, a cursor, an RFC 3339 time or `offset:N`. */
       from?: string | Date;
       member?: string;
       /** `ordered` handles the events of each `partitionkey` one at a time, in order, with any `concurrency`. */
@@ -169,7 +174,7 @@ export interface Published {
 }
 
 export interface HistoryOptions {
-  /** `earliest` (default), `latest` for the newest page, an RFC 3339 time, `offset:N` or a page's `next`. */
+  /** `earliest` (default), `latest` for the newest page, a cursor, an RFC 3339 time, `offset:N` or a page's `next`. */
   from?: string | Date;
   /** Returns only events before this offset, such as the `framegateoffset` of the oldest event loaded. */
   before?: number | string;
@@ -186,6 +191,8 @@ export interface HistoryPage<T = unknown> {
   events: (CloudEvent<T> & { framegatecursor: string; framegateoffset: string; framegatetime: string })[];
   /** The `from` of the next page, unless this is the last. */
   next?: string;
+  /** Set if events from `from` on may be missing, for example because they have expired. */
+  lost?: true;
 }
 
 export interface User {

@@ -51,6 +51,10 @@ export class WebSocketTransport implements Transport {
     queueMicrotask(() => this.#names.size || this.#socket?.close());
   }
 
+  check(): void {
+    this.socket?.check();
+  }
+
   async #run(): Promise<void> {
     const tokens = this.#tokens;
     const backoff = new Backoff(this.#http.timers);
