@@ -77,6 +77,7 @@ fn an_edge_responds_like_the_owner_without_opening_a_link() {
         ("POST /v1/queues/missing/events", single, event("g"), 404, false),
         ("POST /v1/exchanges/amq.direct/events?key=k", single, event("h"), 422, false),
         (CHECKED_TOPIC, single, event("i"), 400, false),
+        (CHECKED_TOPIC, batch, json!([{"type": "t", "data": {}}, event("j")]), 400, false),
         (TOPIC, single, json!({"specversion": "7"}), 400, true),
     ] {
         let before = cluster.link_sockets();

@@ -38,6 +38,7 @@ pub(crate) fn new_job(id: Option<&str>, delay_ms: u64) -> NewJob {
         dependencies: Default::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     }
 }

@@ -204,6 +204,7 @@ async fn confirms_wait_for_the_engine_in_order_while_deliveries_continue() {
 const COMPILER: SchemaCompiler = SchemaCompiler {
     compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))),
     read: |_| Err("unreadable".to_owned()),
+    event_types: |_| Vec::new(),
 };
 
 #[tokio::test]

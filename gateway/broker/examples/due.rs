@@ -279,6 +279,7 @@ async fn prepare_jobs(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
             dependencies: Default::default(),
             group: None,
             has_custom_id: false,
+            position: None,
             dedup: None,
         });
         let schedules = schedules.into_iter().map(|n| JobRequest::Schedule {

@@ -77,6 +77,7 @@ fn job(frame: &Frame) -> NewJob {
         dependencies: Default::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     }
 }

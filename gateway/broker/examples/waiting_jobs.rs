@@ -143,6 +143,7 @@ fn job(number: u64, frame: &Frame) -> NewJob {
         dependencies: Default::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     }
 }

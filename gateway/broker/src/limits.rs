@@ -391,6 +391,10 @@ pub(crate) const TRACED_COPIES_MAX: usize = 32;
 
 /// Maximum number of JSON Schemas per vhost.
 pub const SCHEMAS_MAX: usize = 256;
+/// Maximum number of event types to which a JSON Schema can be restricted.
+pub const SCHEMA_TYPES_MAX: usize = 50;
+/// Maximum size of each of those types.
+pub const SCHEMA_TYPE_BYTES_MAX: usize = 256;
 /// Maximum size of a JSON Schema, as compact JSON.
 pub const SCHEMA_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of a payload to which a JSON Schema applies. A larger one is invalid.

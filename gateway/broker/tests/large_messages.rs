@@ -231,6 +231,7 @@ fn new_job(id: &str) -> NewJob {
         dependencies: Default::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     }
 }

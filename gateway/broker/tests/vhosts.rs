@@ -65,6 +65,7 @@ async fn populate(broker: &Broker, vhost: &str) {
         dependencies: Default::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     };
     for request in [

@@ -18,7 +18,7 @@ mod origins;
 mod passwords;
 mod polls;
 mod positions;
-mod presence;
+pub(crate) mod presence;
 mod presence_events;
 mod reconnects;
 mod removals;

@@ -16,7 +16,7 @@ const SECRET: &str = "a-secret-that-has-at-least-32-bytes";
 pub(super) const BACKEND: &str = "backend-secret";
 
 /// Returns the options of a server that accepts JWTs and [`BACKEND`]. `config` continues the section `[auth]`.
-pub(super) fn options(config: &str) -> Options {
+pub(crate) fn options(config: &str) -> Options {
     with_optional_listeners(Options::default().config(&format!(
         "listeners.amqp-http.addr = '127.0.0.1:0'
 [auth]
@@ -36,7 +36,7 @@ permissions = [{{ vhost = '*', configure = '.*', write = '.*', read = '.*' }}]
 }
 
 /// Signs a JWT. An empty `name` is left out.
-pub(super) fn token(subject: &str, name: &str, scope: &str) -> String {
+pub(crate) fn token(subject: &str, name: &str, scope: &str) -> String {
     token_with_info(subject, name, scope, &Value::Null)
 }
 

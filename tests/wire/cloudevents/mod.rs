@@ -1,6 +1,7 @@
 //! CloudEvents over HTTP, Server-Sent Events and WebSocket.
 
 mod attributes;
+mod batches;
 mod conventions;
 mod group_retries;
 mod groups;

@@ -133,6 +133,7 @@ async fn whatever_exceeds_a_block_is_refused() {
         dependencies: NewDependencies::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     }]);
     let mut batch = store.batch();

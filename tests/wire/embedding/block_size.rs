@@ -72,6 +72,7 @@ async fn push_job(client: &Client, bytes: usize) -> Result<Reply, BrokerError> {
         dependencies: NewDependencies::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     };
     client.call(Request::Job(Box::new(JobRequest::Push(vec![job])))).await

@@ -3,6 +3,7 @@
 mod authoring;
 
 mod asyncapi;
+mod types;
 
 use harness::amqp_spec::*;
 use harness::bunqueue::{self, map};

@@ -39,6 +39,7 @@ fn new_job(id: &str, delay_ms: u64) -> NewJob {
         dependencies: Default::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     }
 }

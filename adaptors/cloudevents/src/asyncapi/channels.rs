@@ -3,7 +3,7 @@
 //! Permissions are checked on a pattern as on a name. A client that may use only `orders.eu` therefore does not see
 //! the channel `orders.*`, but finds its schema in the channel of that topic.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use framegate_adaptor_api::Client;
 use framegate_broker::schema::Schema;
@@ -70,18 +70,17 @@ impl Channels {
             self.is_truncated = true;
             return;
         }
-        let matching = schemas.iter().filter(|schema| applies(schema, kind, name));
-        let references: Vec<_> = matching.map(|schema| self.reference(schema)).collect();
-        let message = match references.as_slice() {
-            [] => json!({}),
-            [only] => json!({"contentType": "application/json", "payload": only}),
-            all => json!({"contentType": "application/json", "payload": {"allOf": all}}),
-        };
+        let matching: Vec<_> = schemas.iter().filter(|schema| applies(schema, kind, name)).collect();
+        let message = self.message(&matching, None);
+        let typed = self.typed_messages(&matching);
         for (addressing, servers) in groups {
             let id = addressing.channel_id(&id);
             let mut channel = addressing.channel(kind, name, &client.vhost);
             channel["title"] = format!("{noun} {}", addressing.spell(name)).into();
             channel["messages"][&id] = message.clone();
+            for (event_type, message) in &typed {
+                channel["messages"][format!("{id}.{}", key(event_type))] = message.clone();
+            }
             channel["servers"] = json!(servers);
             for action in &actions {
                 let mut operation =
@@ -95,6 +94,36 @@ impl Channels {
             self.channels.insert(id, channel);
         }
         self.described.insert(id);
+    }
+
+    /// Describes the messages of one type, or with `None`, of the types that no schema names.
+    fn message(&mut self, schemas: &[&Schema], event_type: Option<&String>) -> Value {
+        let applying = schemas.iter().filter(|schema| {
+            schema.types().is_empty() || event_type.is_some_and(|name| schema.types().contains(name))
+        });
+        let references: Vec<_> = applying.map(|schema| self.reference(schema)).collect();
+        match references.as_slice() {
+            [] => json!({}),
+            [only] => json!({"contentType": "application/json", "payload": only}),
+            all => json!({"contentType": "application/json", "payload": {"allOf": all}}),
+        }
+    }
+
+    /// Describes a message for each type that a schema names.
+    fn typed_messages<'s>(&mut self, schemas: &[&'s Schema]) -> Vec<(&'s String, Value)> {
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        for event_type in schemas.iter().flat_map(|schema| schema.types()).collect::<BTreeSet<_>>() {
+            if self.bytes + bytes > ASYNCAPI_BYTES_MAX {
+                self.is_truncated = true;
+                break;
+            }
+            let mut message = self.message(schemas, Some(event_type));
+            message["name"] = event_type.as_str().into();
+            bytes += message.to_string().len();
+            messages.push((event_type, message));
+        }
+        messages
     }
 
     /// Returns a reference to a schema, which is embedded on first use.

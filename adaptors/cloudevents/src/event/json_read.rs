@@ -39,10 +39,7 @@ pub(crate) fn read_event_as(text: &Bytes, form: Form) -> Result<Event, EventErro
 
 /// Parses a possibly empty batch. An invalid event fails only its own element, with pointers that start with
 /// its index.
-pub(crate) fn read_batch(
-    text: &Bytes,
-    events_max: usize,
-) -> Result<Vec<Result<Event, EventError>>, BatchError> {
+pub(crate) fn read_batch(text: &Bytes, events_max: usize) -> Result<Vec<Element<'_>>, BatchError> {
     let json = strip_byte_order_mark(text);
     let (elements, count) =
         read_array(json, events_max).map_err(|error| parse_error(&error, json, "", &ARRAY))?;
@@ -54,8 +51,12 @@ pub(crate) fn read_batch(
         let members = parse_members(element.get().as_bytes(), &prefix)?;
         from_members(text, members, Form::CompleteOrShort, &prefix)
     };
-    Ok(elements.iter().enumerate().map(read).collect())
+    let texts = elements.iter().map(|&element| element.get().as_bytes());
+    Ok(texts.zip(elements.iter().enumerate().map(read)).collect())
 }
+
+/// The text of an element of a batch, and its event.
+pub(crate) type Element<'a> = (&'a [u8], Result<Event, EventError>);
 
 /// An error that affects a whole batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -188,12 +188,12 @@ fn byte_order_mark_is_accepted_but_not_written() {
 fn batch_errors_include_the_index_and_size_is_limited() {
     let batch = Bytes::from(format!(r#"[{{{HEAD}}},{{"id":"2"}},5]"#));
     let events = read_batch(&batch, 3).unwrap();
-    assert!(events[0].is_ok());
+    assert!(events[0].1.is_ok());
     assert_eq!(
-        events[1].as_ref().unwrap_err().violations[0].location,
+        events[1].1.as_ref().unwrap_err().violations[0].location,
         Location::Pointer("/1/specversion".to_owned())
     );
-    assert_eq!(events[2].as_ref().unwrap_err().violations[0].location, Location::Pointer("/2".to_owned()));
+    assert_eq!(events[2].1.as_ref().unwrap_err().violations[0].location, Location::Pointer("/2".to_owned()));
     assert!(matches!(read_batch(&batch, 2), Err(BatchError::TooMany { events: 3, max: 2 })));
     assert!(read_batch(&Bytes::from_static(b"[]"), 2).unwrap().is_empty());
     assert!(matches!(read_batch(&Bytes::from_static(b"{}"), 2), Err(BatchError::Text(_))));
@@ -394,6 +394,7 @@ fn escaped_size_estimate_is_exact() {
 fn wrong_json_type_is_reported_with_the_expected_one() {
     let error = read_batch(&Bytes::from_static(b" {}"), 2).unwrap_err().to_string();
     assert!(error.starts_with("event must be inside a JSON array"), "{error}");
-    let events = read_batch(&Bytes::from_static(b"[[]]"), 2).unwrap();
-    assert_eq!(events[0].as_ref().unwrap_err().to_string(), "/0 must be a JSON object");
+    let batch = Bytes::from_static(b"[[]]");
+    let events = read_batch(&batch, 2).unwrap();
+    assert_eq!(events[0].1.as_ref().unwrap_err().to_string(), "/0 must be a JSON object");
 }

@@ -66,8 +66,13 @@ impl Route {
             return Ok(Bytes::new());
         }
         let bytes = body::read(headers, body, bytes_max, &context.http.budget).await?;
-        self.inputs()?.check_body(&bytes).map_err(bad_request)?;
+        self.check_body(&bytes)?;
         Ok(bytes)
+    }
+
+    /// Refuses the members that the route does not take.
+    pub(crate) fn check_body(self, json: &[u8]) -> Result<(), Problem> {
+        self.inputs()?.check_body(json).map_err(bad_request)
     }
 }
 

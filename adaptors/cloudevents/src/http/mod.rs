@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod acks;
+pub(crate) mod batch;
 pub(crate) mod body;
 pub(crate) mod call;
 pub(crate) mod cors;

@@ -13,6 +13,7 @@ use framegate_adaptor_api::session::{LoginError, TokenFault};
 use framegate_broker::BrokerError;
 use serde_json::{Map, Value, json};
 
+use super::batch::Culprit;
 use crate::event::{EventError, Location, Violation};
 
 /// An error that is reported to the client.
@@ -26,6 +27,8 @@ pub(crate) struct Problem {
     /// Why a login was refused, such as `token_expired`.
     pub(crate) reason: Option<&'static str>,
     pub(crate) violations: Vec<Violation>,
+    /// The element of a batch that is at fault.
+    pub(crate) culprit: Option<Box<Culprit>>,
     /// The `Retry-After` header.
     pub(crate) retry_after_s: Option<u32>,
     /// The `WWW-Authenticate` header.
@@ -40,6 +43,7 @@ impl Problem {
             detail: detail.into(),
             reason: None,
             violations: Vec::new(),
+            culprit: None,
             retry_after_s: None,
             challenge: None,
         }
@@ -48,6 +52,10 @@ impl Problem {
     /// Creates a 400 error for one part of the request.
     pub(crate) fn at(location: Location, detail: &str) -> Self {
         Self { code: "bad_request", ..EventError::new(location, detail).into() }
+    }
+
+    pub(crate) fn caused_by(self, culprit: Culprit) -> Self {
+        Self { culprit: Some(Box::new(culprit)), ..self }
     }
 
     /// Returns whether the same request may succeed later.
@@ -69,6 +77,7 @@ impl Problem {
             object.insert("reason".into(), reason.into());
         }
         object.insert("retryable".into(), self.retryable().into());
+        object.extend(self.culprit.iter().flat_map(|culprit| culprit.members("id")));
         if !self.violations.is_empty() {
             object.insert("errors".into(), self.violations.iter().map(violation_json).collect());
         }

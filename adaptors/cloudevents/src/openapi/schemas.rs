@@ -168,6 +168,9 @@ pub(crate) fn problem() -> Value {
             "code": {"type": "string", "pattern": "^[a-z_]+$", "description": "A stable, machine-readable code."},
             "reason": {"type": "string", "pattern": "^[a-z_]+$", "description": "Why credentials were refused, such as token_expired."},
             "retryable": {"type": "boolean", "description": "The same request may work later."},
+            "index": {"type": "integer", "minimum": 0, "description": "The position of the event or job that has caused the refusal of a batch."},
+            "id": {"type": "string", "description": "The id that its publisher gave it."},
+            "topic": {"type": "string", "description": "Its topic."},
             "errors": {"type": "array", "items": violation},
         },
         "additionalProperties": false,
@@ -211,6 +214,8 @@ pub(crate) fn partly_published() -> Value {
         &["index", "status", "code", "detail"],
         json!({
             "index": {"type": "integer", "minimum": 0},
+            "id": {"type": "string"},
+            "topic": {"type": "string"},
             "status": number(400, 599),
             "code": {"type": "string"},
             "detail": {"type": "string"},

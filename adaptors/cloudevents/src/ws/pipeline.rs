@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::write::{add_warnings, error, message};
+use crate::http::batch::Label;
 use crate::http::problem::Problem;
 use crate::http::topic_info::PresenceRequest;
 use crate::limits::INFLIGHT_MAX;
@@ -36,7 +37,8 @@ pub(super) struct Ticket {
 pub(super) enum Pending {
     Publish {
         ticket: Ticket,
-        batch_len: Option<usize>,
+        /// The events, if they were sent as an array.
+        batch: Option<Vec<Label>>,
     },
     Settle(Ticket),
     Presence {

@@ -11,6 +11,7 @@ use framegate_broker::Name;
 use super::op::bad_request;
 use crate::codec::Codec;
 use crate::event::{BatchError, Form, read_event_as};
+use crate::http::batch::Culprit;
 use crate::http::problem::Problem;
 use crate::http::publish::{PreparedEvent, PublishContext, Target, prepare};
 use crate::settings::Settings;
@@ -117,9 +118,11 @@ impl Publisher {
         };
         let read = |(index, text): (usize, &Bytes)| {
             let prefix = if single { String::new() } else { format!("/{index}") };
-            let event = read_event_as(text, Form::CompleteOrShort)
-                .map_err(|error| Problem::from(error.with_prefix(&prefix)))?;
-            prepare(&context, event, &prefix)
+            let culprit = || Culprit::read(index, text, context.target, None);
+            read_event_as(text, Form::CompleteOrShort)
+                .map_err(|error| Problem::from(error.with_prefix(&prefix)))
+                .and_then(|event| prepare(&context, event, &prefix))
+                .map_err(|problem| if single { problem } else { problem.caused_by(culprit()) })
         };
         events.iter().enumerate().map(read).collect()
     }

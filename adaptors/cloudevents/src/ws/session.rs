@@ -14,8 +14,8 @@ use framegate_adaptor_api::{
     Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{
-    Answer, BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal,
-    Publish, Query, Reply, Request, Settle,
+    BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal, Query,
+    Reply, Request, Settle,
 };
 use serde_json::json;
 
@@ -28,6 +28,7 @@ use super::subscriptions::Subscriptions;
 use super::write::{array_segments, error, message, notice, open_member, send};
 use crate::codec::Codec;
 use crate::expiry::ExpiryWarning;
+use crate::http::batch::{self, Label};
 use crate::http::problem::Problem;
 use crate::http::publish::PreparedEvent;
 use crate::http::topic_info::{hide_members, presence_json};
@@ -192,10 +193,12 @@ impl JsonSession {
                 let events = self.publisher.split(json, single);
                 match events.and_then(|events| self.prepare(topic.as_deref(), &events, single)) {
                     Ok(events) if events.is_empty() => self.pipeline.succeed(ticket, json!({"accepted": 0})),
-                    Ok(events) => {
-                        let pending =
-                            Pending::Publish { ticket, batch_len: (!single).then_some(events.len()) };
-                        self.pipeline.submit(publish_request(events, is_ephemeral), pending, out);
+                    Ok(mut events) => {
+                        if is_ephemeral {
+                            events = events.into_iter().map(PreparedEvent::into_ephemeral).collect();
+                        }
+                        let batch = (!single).then(|| events.iter().map(Label::of).collect());
+                        self.pipeline.submit(batch::request(events), Pending::Publish { ticket, batch }, out);
                     }
                     Err(problem) => self.pipeline.fail(ticket, problem),
                 }
@@ -243,7 +246,7 @@ impl JsonSession {
         let pipeline = &mut self.pipeline;
         let codec = &self.codec;
         match (pending, result) {
-            (Pending::Publish { ticket, batch_len: None }, Ok(Reply::Published(published))) => {
+            (Pending::Publish { ticket, batch: None }, Ok(Reply::Published(published))) => {
                 let offset = published.offset.map(|offset| offset.0.to_string());
                 let mut members = json!({"offset": offset, "duplicate": published.duplicate});
                 if let Some(cursor) = published.cursor {
@@ -251,8 +254,11 @@ impl JsonSession {
                 }
                 pipeline.succeed(ticket, members);
             }
-            (Pending::Publish { ticket, batch_len }, Ok(_)) => {
-                pipeline.succeed(ticket, json!({"accepted": batch_len.unwrap_or(1)}));
+            (Pending::Publish { ticket, batch }, Ok(_)) => {
+                pipeline.succeed(ticket, json!({"accepted": batch.map_or(1, |labels| labels.len())}));
+            }
+            (Pending::Publish { ticket, batch: Some(labels) }, Err(error)) => {
+                pipeline.fail(ticket, batch::refusal(error, &labels, Problem::from));
             }
             (Pending::Settle(ticket), Ok(_)) => pipeline.succeed(ticket, ()),
             (Pending::Presence { ticket, request }, Ok(Reply::Presence(mut presence))) => {
@@ -541,19 +547,5 @@ impl Session for JsonSession {
 
     fn message_bytes_max(&self) -> usize {
         self.publisher.settings().event_bytes_max
-    }
-}
-
-/// Builds the broker request. Several events are published atomically, with one reply for all of them.
-fn publish_request(mut events: Vec<PreparedEvent>, is_ephemeral: bool) -> Request {
-    if is_ephemeral {
-        events = events.into_iter().map(PreparedEvent::into_ephemeral).collect();
-    }
-    match <[PreparedEvent; 1]>::try_from(events) {
-        Ok([event]) => Request::Publish(event.publish),
-        Err(events) => {
-            let publishes = events.into_iter().map(|event| Publish { answer: Answer::None, ..event.publish });
-            Request::Atomic(publishes.map(Request::Publish).collect())
-        }
     }
 }

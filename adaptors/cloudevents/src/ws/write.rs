@@ -45,6 +45,9 @@ pub(super) fn error(id: Option<&RawValue>, sub: Option<&str>, problem: &Problem)
     if let Some(reason) = problem.reason {
         members["reason"] = reason.into();
     }
+    for (name, value) in problem.culprit.iter().flat_map(|culprit| culprit.members("eventId")) {
+        members[name] = value;
+    }
     if !problem.violations.is_empty() {
         members["errors"] = problem.violations.iter().map(violation_json).collect();
     }

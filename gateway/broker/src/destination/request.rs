@@ -54,6 +54,9 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
 
 /// Removes the name of a full queue or a lagging group that a publish has reached, unless the principal may see it.
 pub(crate) fn filter_error(principal: &Principal, vhost: &Name, error: &mut BrokerError) {
+    if let BrokerError::InBatch { cause, .. } = error {
+        return filter_error(principal, vhost, cause);
+    }
     if let BrokerError::QueueFull { name } = error
         && !principal.may_see(Kind::Queue, name, vhost)
     {

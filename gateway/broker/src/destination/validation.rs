@@ -25,8 +25,8 @@ use crate::types::session::Retain;
 /// The outcome of each queue schema for a job's new data. Only the shard knows which queue the job is in.
 pub(crate) type Verdicts = Vec<(Schema, Result<(), Violation>)>;
 
-/// Decides what follows from a schema's outcome for a destination.
-type Judge<'a> = dyn FnMut(&Name, &Schema, Result<(), Violation>) -> Result<(), BrokerError> + 'a;
+/// Decides what follows from a schema's outcome for a destination. A schema for other types has no outcome.
+type Judge<'a> = dyn FnMut(&Name, &Schema, Option<Result<(), Violation>>) -> Result<(), BrokerError> + 'a;
 
 type Names<'a> = SmallVec<[&'a Name; 4]>;
 
@@ -99,8 +99,10 @@ impl Validation<'_> {
         match request {
             JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
                 for job in jobs {
-                    check(&job.queue, &job.frame)
-                        .map_err(|error| Refusal { error, subject: Some(Subject::of_job(job)) })?;
+                    check(&job.queue, &job.frame).map_err(|error| Refusal {
+                        error: error.at(job.position),
+                        subject: Some(Subject::of_job(job)),
+                    })?;
                 }
             }
             JobRequest::Schedule { what, .. } => check(&what.queue, &what.frame)?,
@@ -108,7 +110,9 @@ impl Validation<'_> {
                 let set = self.shared.schemas.of(self.vhost).unwrap_or_default();
                 let mut payload = Payload::new(frame);
                 let schemas = set.values().filter(|schema| schema.applies_to_queues());
-                return Ok(schemas.map(|schema| (schema.clone(), schema.validate(&mut payload))).collect());
+                return Ok(schemas
+                    .filter_map(|schema| Some((schema.clone(), schema.validate(&mut payload)?)))
+                    .collect());
             }
             _ => {}
         }
@@ -125,10 +129,12 @@ impl Validation<'_> {
         Ok(())
     }
 
-    fn enforce(&self) -> impl Fn(&Name, &Schema, Result<(), Violation>) -> Result<(), BrokerError> {
+    fn enforce(&self) -> impl Fn(&Name, &Schema, Option<Result<(), Violation>>) -> Result<(), BrokerError> {
         let Self { shared, principal, vhost } = *self;
         move |destination, schema, outcome| {
-            shared.schemas.enforce(principal, vhost, destination, schema, outcome)
+            outcome.map_or(Ok(()), |outcome| {
+                shared.schemas.enforce(principal, vhost, destination, schema, outcome)
+            })
         }
     }
 

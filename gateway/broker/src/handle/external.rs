@@ -146,7 +146,8 @@ pub(super) async fn send_and_wait(shared: &Shared, task: &mut Task) -> Result<()
         }
     }
     for (index, slot, answer) in answers {
-        let position = answer.await.map_err(|_| slot.not_running())??;
+        let part = (publishes[index].publish.answer == Answer::Part).then_some(index);
+        let position = answer.await.map_err(|_| slot.not_running())?.map_err(|error| error.at(part))?;
         publishes[index].receipt.get_or_insert_with(|| Arc::new(OnceLock::from(Ok(position))));
     }
     Ok(())
@@ -160,7 +161,12 @@ fn collect_publishes<'t>(
 ) -> Result<(), BrokerError> {
     match task {
         Task::Publish(routed) => publishes.push(routed),
-        Task::Atomic(tasks) => tasks.iter_mut().try_for_each(|task| collect_publishes(task, publishes))?,
+        Task::Atomic(tasks) => {
+            for (index, task) in tasks.iter_mut().enumerate() {
+                let position = task.position(index);
+                collect_publishes(task, publishes).map_err(|error| error.at(position))?;
+            }
+        }
         Task::Refused(error) => return Err(error.clone()),
         Task::RefusedPublish(refusal, _) => return Err(refusal.error.clone()),
         _ => {}

@@ -48,7 +48,7 @@ fn violates_schema(shared: &Shared, vhost: &Name, topic: &str, frame: &Frame) ->
     schemas
         .values()
         .filter(|schema| schema.is_enforced() && schema.applies_to_topics() && schema.matches(topic))
-        .any(|schema| schema.validate(&mut payload).is_err())
+        .any(|schema| matches!(schema.validate(&mut payload), Some(Err(_))))
 }
 
 /// Authorizes a connection's publishes ahead of time. Created by

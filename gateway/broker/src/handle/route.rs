@@ -56,11 +56,12 @@ pub(super) fn validate(shared: &Shared, principal: &Principal, vhost: &Name, mut
             }
         }
         Task::Atomic(tasks) => {
-            for step in tasks.iter() {
+            for (index, step) in tasks.iter().enumerate() {
                 if let Task::Publish(routed) = step
                     && let Err(error) = validation.check_publish(routed)
                 {
-                    return Task::RefusedPublish(Refusal::of_publish(error, &routed.publish), Answer::Reply);
+                    let refusal = Refusal::of_publish(error.at(step.position(index)), &routed.publish);
+                    return Task::RefusedPublish(refusal, Answer::Reply);
                 }
             }
         }

@@ -28,10 +28,22 @@ const LITERAL_BYTES_MAX: usize = 512;
 /// The `&'static str` fields of decoded errors.
 static LITERALS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
 
+/// The place of a batch's index among the numbers. No variant has as many, and release 0.1.4 ignores the surplus.
+const INDEX_AT: usize = 2;
+
 pub(super) fn encode(error: &BrokerError) -> Vec<u8> {
+    encode_at(error, None)
+}
+
+fn encode_at(error: &BrokerError, position: Option<usize>) -> Vec<u8> {
     use BrokerError as E;
 
     let json = |variant: &str, texts: &[&str], numbers: &[u64]| {
+        let mut numbers = numbers.to_vec();
+        if let Some(position) = position {
+            numbers.resize(INDEX_AT, 0);
+            numbers.push(position as u64);
+        }
         serde_json::to_vec(&(variant, texts, numbers)).unwrap_or_default()
     };
     let code = |kind: &Kind| index(&KINDS, kind);
@@ -59,6 +71,7 @@ pub(super) fn encode(error: &BrokerError) -> Vec<u8> {
         E::SchemaViolation { schema, pointer, reason } => {
             json("invalid", &["payload at", pointer, "does not match its schema", schema, reason], &[])
         }
+        E::InBatch { index, cause } => encode_at(cause, Some(*index)),
         E::Conflict => json("conflict", &[], &[]),
         E::NotSupported { what } => json("not_supported", &[what], &[]),
         E::Blocked { reason: hold } => json("held", &[], &[index(&BLOCKED_REASONS, hold)]),
@@ -84,7 +97,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<BrokerError> {
     let literal = |at: usize| texts.get(at).map(|text| intern(text));
     let number = |at: usize| numbers.get(at).copied();
     let kind = || lookup(&KINDS, number(0)?);
-    Some(match variant.as_str() {
+    let error = match variant.as_str() {
         "not_found" => E::NotFound { kind: kind()?, name: name(0)?, vhost: name(1)? },
         "inequivalent" => E::Inequivalent {
             kind: kind()?,
@@ -124,7 +137,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<BrokerError> {
         "claimed" => E::ClaimedByOtherUser { name: text(0)? },
         "interrupted" => E::Interrupted,
         _ => return None,
-    })
+    };
+    Some(error.at(number(INDEX_AT).and_then(|index| usize::try_from(index).ok())))
 }
 
 /// Returns a `&'static str` that equals a string literal of another node, or a placeholder beyond the limits.
@@ -180,6 +194,8 @@ mod tests {
             BrokerError::Blocked { reason: BlockedReason::LogQueue },
             BrokerError::Engine { engine: name("e"), failure: EngineFailure::TooLarge, cause: text("c") },
             BrokerError::Interrupted,
+            BrokerError::Conflict.at(Some(0)),
+            BrokerError::TooLarge { bytes: 2, max: 1 }.at(Some(7)),
             BrokerError::SchemaViolation { schema: name("s"), pointer: text("/a"), reason: text("r") },
         ] {
             assert_eq!(decode(&encode(&error)), Some(error));

@@ -120,10 +120,11 @@ impl Explainer<'_> {
 
     /// Adds a step for each schema that applies, and returns whether the message passes them all.
     fn check_schemas(&mut self, principal: &Principal, routed: &RoutedPublish) -> bool {
-        let mut judge = |destination: &Name, schema: &Schema, outcome: Result<(), Violation>| {
+        let mut judge = |destination: &Name, schema: &Schema, outcome: Option<Result<(), Violation>>| {
             let (outcome, detail) = match outcome {
-                Ok(()) => (Passes, format!("accepts the payload for '{destination}'")),
-                Err(Violation { pointer, reason }) => {
+                None => (Passes, format!("applies only to the types {}", schema.types().join(", "))),
+                Some(Ok(())) => (Passes, format!("accepts the payload for '{destination}'")),
+                Some(Err(Violation { pointer, reason })) => {
                     let error =
                         BrokerError::SchemaViolation { schema: schema.name().clone(), pointer, reason };
                     if schema.is_enforced() {

@@ -292,6 +292,18 @@ pub(crate) enum Task {
     Request(Authorized<Request>),
 }
 
+impl Task {
+    /// Returns `index` if the task is a publish whose refusal must name its position in an atomic request.
+    pub(crate) fn position(&self, index: usize) -> Option<usize> {
+        let answer = match self {
+            Self::Publish(routed) => routed.publish.answer,
+            Self::RefusedPublish(_, answer) => *answer,
+            _ => return None,
+        };
+        (answer == Answer::Part).then_some(index)
+    }
+}
+
 /// Describes the client of a connection.
 pub(crate) struct Peer {
     pub(crate) vhost: Name,

@@ -75,6 +75,7 @@ impl ProblemLog {
         topology: &Topology,
         now_ms: u64,
     ) {
+        let error = error.cause();
         let Some((reason, place, destination)) = classify(error, subject) else { return };
         let detail = match error {
             _ if reason == Reason::Unroutable => "the publisher was told".to_owned(),

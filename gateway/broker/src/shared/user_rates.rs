@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::access::Principal;
 use crate::limits::{RATE_LIMITED_USERS_MAX, USER_PUBLISH_BURST_S};
 use crate::rate_limit::{KeyedRateLimiter, RateLimiter};
-use crate::types::error::BrokerError;
+use crate::types::error::{BrokerError, PUBLISH_RATE};
 
 /// The remaining allowances by user name, so that a new token or connection does not reset them.
 pub(crate) struct UserRates {
@@ -32,7 +32,7 @@ impl UserRates {
         if self.publishes.try_acquire_with(user.name(), initial, self.started.elapsed()) {
             return Ok(());
         }
-        Err(BrokerError::Limit { what: "publishes per second per user", max })
+        Err(BrokerError::Limit { what: PUBLISH_RATE, max })
     }
 
     /// Counts one new topic, or refuses it. `now_ms` is the shard's monotonic time.

@@ -216,7 +216,7 @@ impl MessageTrace {
 
 /// Returns the `error.type` of a refused publish.
 pub(crate) fn error_type(error: &BrokerError) -> &'static str {
-    match error {
+    match error.cause() {
         BrokerError::NotFound { .. } => "not_found",
         BrokerError::Forbidden { .. } => "forbidden",
         BrokerError::QueueFull { .. } => "queue_full",

@@ -259,6 +259,16 @@ pub enum BrokerError {
         /// The rule that the value breaks. It can name properties, but quotes no value of the payload.
         reason: String,
     },
+    /// One message has caused the refusal of its batch. Only a request that asks for the position gets this error,
+    /// with [`Answer::Part`](crate::Answer::Part) or [`NewJob::position`](crate::NewJob::position).
+    #[error("{cause}")]
+    #[non_exhaustive]
+    InBatch {
+        /// The message's position, from 0.
+        index: usize,
+        /// The message's own error.
+        cause: Box<BrokerError>,
+    },
 }
 
 fn describe_pointer(pointer: &str) -> String {
@@ -267,6 +277,7 @@ fn describe_pointer(pointer: &str) -> String {
 
 const EXCLUSIVE_QUEUE: &str = "it is exclusive to another connection";
 const CONSUMERS: &str = "consumers per connection";
+pub(crate) const PUBLISH_RATE: &str = "publishes per second per user";
 pub(crate) const EXCHANGE_TYPE: &str = "exchange type";
 pub(crate) const BINDING_WEIGHT: &str = "binding key";
 pub(crate) const MATCH_MODE: &str = "x-match";
@@ -309,6 +320,42 @@ impl BrokerError {
 
     pub(crate) fn too_many_consumers(max: usize) -> Self {
         Self::Limit { what: CONSUMERS, max: max as u64 }
+    }
+
+    /// Attributes the error to the message at `index` of a batch, unless any other message would have met it too.
+    #[must_use]
+    pub fn at(self, index: Option<usize>) -> Self {
+        let is_general = matches!(
+            self,
+            Self::Blocked { .. }
+                | Self::Stopping
+                | Self::StorageFailed
+                | Self::Interrupted
+                | Self::NotSupported { .. }
+                | Self::InBatch { .. }
+                | Self::Limit { what: PUBLISH_RATE, .. }
+                | Self::Forbidden { kind: Kind::Vhost, .. }
+                | Self::NotFound { kind: Kind::Vhost, .. }
+                | Self::Engine { failure: crate::types::external::EngineFailure::Unavailable, .. }
+        );
+        match index {
+            Some(index) if !is_general => Self::InBatch { index, cause: Box::new(self) },
+            _ => self,
+        }
+    }
+
+    /// Separates the position that [`at`](Self::at) has added from the error.
+    #[must_use]
+    pub fn split(self) -> (Option<usize>, Self) {
+        match self {
+            Self::InBatch { index, cause } => (Some(index), *cause),
+            error => (None, error),
+        }
+    }
+
+    /// Returns the error without its position in a batch.
+    pub(crate) fn cause(&self) -> &Self {
+        if let Self::InBatch { cause, .. } = self { cause } else { self }
     }
 
     /// Returns the special case of this error, if it is one.

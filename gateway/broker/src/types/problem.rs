@@ -364,6 +364,12 @@ impl Refusal {
     pub(crate) fn of_publish(error: BrokerError, publish: &Publish) -> Box<Self> {
         Box::new(Self { error, subject: Some(Subject::of_publish(publish)) })
     }
+
+    /// See [`BrokerError::at`].
+    #[cold]
+    pub(crate) fn at(self, index: Option<usize>) -> Box<Self> {
+        Box::new(Self { error: self.error.at(index), ..self })
+    }
 }
 
 impl From<BrokerError> for Box<Refusal> {

@@ -37,7 +37,7 @@ impl LimitRefusals {
 
     /// Records `error` if it reports a limit.
     pub fn observe(&self, error: &BrokerError) {
-        if let BrokerError::Limit { what, max } = error {
+        if let BrokerError::Limit { what, max } = error.cause() {
             self.record(what, *max);
         }
     }

@@ -7,13 +7,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use framegate_frame::Frame;
 use serde_json::{Value, json};
 
-use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX, SCHEMA_PAYLOAD_BYTES_MAX};
+use crate::limits::{
+    SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX, SCHEMA_PAYLOAD_BYTES_MAX, SCHEMA_TYPE_BYTES_MAX, SCHEMA_TYPES_MAX,
+};
 use crate::types::name::Name;
 use crate::types::policy::{PolicyError, invalid};
 
 const STORED_VERSION: u64 = 1;
+/// The version of a schema with `types`. Release 0.1.4 refuses it, instead of applying it to every type.
+const STORED_VERSION_WITH_TYPES: u64 = 2;
 /// The members of a schema's JSON. The last two are ignored, so that an exported schema can be passed as it is.
-const MEMBERS: [&str; 7] = ["pattern", "schema", "apply_to", "mode", "check_formats", "name", "vhost"];
+const MEMBERS: [&str; 8] =
+    ["pattern", "schema", "types", "apply_to", "mode", "check_formats", "name", "vhost"];
 /// The length at which the pointer and the reason of a violation are cut.
 const VIOLATION_CHARS_MAX: usize = 200;
 
@@ -27,6 +32,8 @@ pub struct SchemaCompiler {
     pub compile: fn(document: &mut Value, check_formats: bool) -> Result<Validator, String>,
     /// Returns a payload as JSON, or says why it cannot be read.
     pub read: fn(&Frame) -> Result<Value, String>,
+    /// Returns the event types that a message's consumers may see.
+    pub event_types: fn(&Frame) -> Vec<String>,
 }
 
 /// Where and why a payload does not match a schema.
@@ -65,6 +72,7 @@ pub struct Schema(Arc<Fields>);
 struct Fields {
     name: Name,
     pattern: Name,
+    types: Vec<String>,
     apply_to: &'static str,
     mode: &'static str,
     check_formats: bool,
@@ -76,7 +84,7 @@ struct Fields {
 }
 
 impl Schema {
-    /// Compiles an object with `pattern`, `schema` and, optionally, `apply_to` (`all`, `topics` or `queues`),
+    /// Compiles an object with `pattern`, `schema` and, optionally, `types`, `apply_to` (`all`, `topics` or `queues`),
     /// `mode` (`enforce` or `warn`) and `check_formats` (`true` by default).
     ///
     /// # Errors
@@ -88,7 +96,7 @@ impl Schema {
             return Err(invalid(
                 "field",
                 &unknown.as_str().into(),
-                "pattern, schema, apply_to, mode or check_formats",
+                "pattern, schema, types, apply_to, mode or check_formats",
             ));
         }
         let document = &body["schema"];
@@ -96,6 +104,7 @@ impl Schema {
             let expected = format!("at most {SCHEMA_BYTES_MAX} bytes and {SCHEMA_DEPTH_MAX} levels of JSON");
             return Err(invalid("schema", document, &expected));
         }
+        check_types(&body["types"])?;
         Self::compile(name, body, compiler)
     }
 
@@ -105,8 +114,9 @@ impl Schema {
         stored: &Value,
         compiler: SchemaCompiler,
     ) -> Result<Self, PolicyError> {
-        if stored["version"] != STORED_VERSION {
-            return Err(invalid("schema version", &stored["version"], &STORED_VERSION.to_string()));
+        if stored["version"] != STORED_VERSION && stored["version"] != STORED_VERSION_WITH_TYPES {
+            let expected = format!("{STORED_VERSION} or {STORED_VERSION_WITH_TYPES}");
+            return Err(invalid("schema version", &stored["version"], &expected));
         }
         Self::compile(name, stored, compiler)
     }
@@ -123,12 +133,14 @@ impl Schema {
             Value::Bool(given) => *given,
             other => return Err(invalid("check_formats", other, "true or false")),
         };
+        let types = body["types"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let mut document = body["schema"].clone();
         let validator = (compiler.compile)(&mut document, check_formats)
             .map_err(|reason| PolicyError::Invalid(format!("invalid schema: {reason:.400}")))?;
         Ok(Self(Arc::new(Fields {
             name,
             pattern,
+            types: types.map(str::to_owned).collect(),
             apply_to,
             mode,
             check_formats,
@@ -141,7 +153,7 @@ impl Schema {
     }
 
     /// Returns an object with `name`, `pattern`, `apply_to`, `mode` and `schema`. It has `check_formats` only if
-    /// that is `false`.
+    /// that is `false`, and `types` only if there are any.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut members = json!({
@@ -154,13 +166,17 @@ impl Schema {
         if !self.0.check_formats {
             members["check_formats"] = false.into();
         }
+        if !self.0.types.is_empty() {
+            members["types"] = self.types().into();
+        }
         members
     }
 
-    /// A new optional member needs no new version, because [`from_stored`](Self::from_stored) ignores unknown ones.
+    /// [`from_stored`](Self::from_stored) ignores unknown members, so one that must not be ignored needs a new version.
     pub(crate) fn to_stored(&self) -> Value {
         let mut stored = self.to_json();
-        stored["version"] = STORED_VERSION.into();
+        stored["version"] =
+            if self.0.types.is_empty() { STORED_VERSION } else { STORED_VERSION_WITH_TYPES }.into();
         stored
     }
 
@@ -174,6 +190,12 @@ impl Schema {
     #[must_use]
     pub fn pattern(&self) -> &str {
         &self.0.pattern
+    }
+
+    /// Returns the event types to which the schema is restricted. Without any, it applies to every message.
+    #[must_use]
+    pub fn types(&self) -> &[String] {
+        &self.0.types
     }
 
     /// Returns the JSON Schema as it was given, with `$schema` added if it is valid only in an older draft.
@@ -219,12 +241,17 @@ impl Schema {
         }
     }
 
-    pub(crate) fn validate(&self, payload: &mut Payload<'_>) -> Result<(), Violation> {
+    /// Returns `None` if the schema does not apply to the message's type.
+    pub(crate) fn validate(&self, payload: &mut Payload<'_>) -> Option<Result<(), Violation>> {
         let frame = payload.frame;
-        match payload.parsed.get_or_insert_with(|| parse_payload(self.0.compiler, frame)) {
+        if !self.0.types.is_empty() {
+            let types = payload.types.get_or_insert_with(|| (self.0.compiler.event_types)(frame));
+            types.iter().find(|name| self.0.types.contains(name))?;
+        }
+        Some(match payload.parsed.get_or_insert_with(|| parse_payload(self.0.compiler, frame)) {
             Ok(value) => (self.0.validator)(value),
             Err(reason) => Err(Violation::new("", reason)),
-        }
+        })
     }
 }
 
@@ -237,12 +264,13 @@ impl fmt::Debug for Schema {
 /// A message's payload, which is parsed at most once, however many schemas apply to it.
 pub(crate) struct Payload<'a> {
     frame: &'a Frame,
+    types: Option<Vec<String>>,
     parsed: Option<Result<Value, String>>,
 }
 
 impl<'a> Payload<'a> {
     pub(crate) fn new(frame: &'a Frame) -> Self {
-        Self { frame, parsed: None }
+        Self { frame, types: None, parsed: None }
     }
 }
 
@@ -274,6 +302,31 @@ fn parse_pattern(text: &str) -> Option<Name> {
     if text.is_empty() || is_regex || is_glob { None } else { Name::new(text).ok() }
 }
 
+/// Refuses wildcards, which would silently match nothing.
+fn check_types(types: &Value) -> Result<(), PolicyError> {
+    let list = match types {
+        Value::Null => return Ok(()),
+        Value::Array(list) if list.len() <= SCHEMA_TYPES_MAX => list,
+        _ => {
+            return Err(invalid(
+                "types",
+                types,
+                &format!("an array of at most {SCHEMA_TYPES_MAX} event types"),
+            ));
+        }
+    };
+    let is_type = |text: &str| {
+        (1..=SCHEMA_TYPE_BYTES_MAX).contains(&text.len())
+            && !text.contains(char::is_control)
+            && !text.ends_with(['*', '#'])
+    };
+    list.iter().find(|item| !item.as_str().is_some_and(is_type)).map_or(Ok(()), |item| {
+        let expected =
+            format!("an exact type such as order.created, of at most {SCHEMA_TYPE_BYTES_MAX} bytes");
+        Err(invalid("event type", item, &expected))
+    })
+}
+
 /// Reads a member that has one of a few values. The first is the default.
 fn choice(body: &Value, member: &str, values: &[&'static str]) -> Result<&'static str, PolicyError> {
     let given = &body[member];
@@ -285,17 +338,25 @@ fn choice(body: &Value, member: &str, values: &[&'static str]) -> Result<&'stati
 mod tests {
     use super::*;
 
-    const COMPILER: SchemaCompiler =
-        SchemaCompiler { compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))), read: |_| Ok(Value::Null) };
+    const COMPILER: SchemaCompiler = SchemaCompiler {
+        compile: |_, _| Ok(Box::new(|_: &Value| Ok(()))),
+        read: |_| Ok(Value::Null),
+        event_types: |_| Vec::new(),
+    };
 
     #[test]
-    fn schema_format_1_loads_and_a_later_one_is_refused() {
+    fn schema_formats_1_and_2_load_and_a_later_one_is_refused() {
         let fixture = include_str!("../../../../tests/compat/formats/schema.json");
         let mut stored: Value = serde_json::from_str(fixture).unwrap();
         let schema = Schema::from_stored("order", &stored, COMPILER).unwrap();
         assert!(schema.applies_to_topics() && !schema.applies_to_queues() && !schema.is_enforced());
         assert_eq!(schema.to_stored(), stored);
-        stored["version"] = 2.into();
+        let fixture = include_str!("../../../../tests/compat/formats/schema-types.json");
+        stored = serde_json::from_str(fixture).unwrap();
+        let schema = Schema::from_stored("order", &stored, COMPILER).unwrap();
+        assert_eq!(schema.types(), ["order.created"]);
+        assert_eq!(schema.to_stored(), stored);
+        stored["version"] = 3.into();
         assert!(Schema::from_stored("order", &stored, COMPILER).is_err());
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod keywords;
 mod unions;
 
 use framegate_adaptor_api::internal::{is_structured, strip_byte_order_mark};
+use framegate_adaptor_api::metadata::DEFAULT_TYPE;
 use framegate_adaptor_api::msgpack::{self, Raw};
 use framegate_adaptor_api::payload::MediaClass;
 use framegate_adaptor_api::util::json_tree_bytes;
@@ -12,9 +13,10 @@ use framegate_broker::limits::{
 };
 use framegate_broker::schema::{SchemaCompiler, Validator, Violation};
 use framegate_frame::Frame;
-use framegate_frame::names::{DATACONTENTTYPE, SPECVERSION};
+use framegate_frame::names::{DATACONTENTTYPE, SPECVERSION, TYPE};
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError};
+use serde::Deserialize;
 use serde_json::Value;
 
 /// One byte of MessagePack takes up to six as JSON.
@@ -31,7 +33,7 @@ const OLDER_DRAFTS: [&str; 3] = [
 const NO_ALTERNATIVE: &str = "value does not match the alternatives that the schema allows";
 
 /// Compiles JSON Schemas, and reads the payloads that they check.
-pub const SCHEMA_COMPILER: SchemaCompiler = SchemaCompiler { compile, read };
+pub const SCHEMA_COMPILER: SchemaCompiler = SchemaCompiler { compile, read, event_types };
 
 /// Generators such as TypeBox write an older draft without naming it. The draft that fits is written into the document,
 /// so that every reader of the stored schema interprets it in the same way.
@@ -120,6 +122,22 @@ fn read(frame: &Frame) -> Result<Value, String> {
     // Of a structured CloudEvent in another protocol's message, the data counts, as it does over HTTP.
     let is_event = is_structured(frame) && value.get(SPECVERSION).is_some();
     if is_event { value.get_mut("data").map(Value::take).ok_or_else(not_json) } else { Ok(value) }
+}
+
+/// A structured CloudEvent in another protocol's message has two types. Consumers see the message's own if they do not
+/// unwrap the event, or if the event is invalid.
+fn event_types(frame: &Frame) -> Vec<String> {
+    #[derive(Deserialize)]
+    struct Event {
+        r#type: String,
+    }
+
+    let mut types = vec![frame.attr(TYPE).unwrap_or(DEFAULT_TYPE).to_owned()];
+    if is_structured(frame) {
+        let event = serde_json::from_slice::<Event>(strip_byte_order_mark(frame.data()));
+        types.extend(event.ok().map(|event| event.r#type));
+    }
+    types
 }
 
 /// A tree can take 300 times the size of its payload. A check never yields, so each thread holds at most one tree, and

@@ -46,6 +46,7 @@ impl VhostAdmin {
         let mut entry = schema.to_json();
         entry["vhost"] = self.name().as_str().into();
         entry["check_formats"] = entry["check_formats"].as_bool().unwrap_or(true).into();
+        entry["types"] = schema.types().into();
         entry["checked"] = schema.checked().into();
         entry["invalid"] = schema.invalid().into();
         entry

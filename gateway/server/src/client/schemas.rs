@@ -20,6 +20,7 @@ const COLUMNS: &Columns<Schema> = &[
     ("mode", |entry| json!(entry.mode), Left),
     ("checked", |entry| json!(entry.checked), Right),
     ("invalid", |entry| json!(entry.invalid), Right),
+    ("types", |entry| json!(entry.types.join(",")), Left),
 ];
 const DETAILS: &Columns<Schema> = &[
     ("check formats", |entry| json!(entry.check_formats), Left),
@@ -32,6 +33,8 @@ struct Schema {
     vhost: String,
     name: String,
     pattern: String,
+    #[serde(default)]
+    types: Vec<String>,
     apply_to: String,
     mode: String,
     check_formats: bool,
@@ -66,6 +69,9 @@ enum Action {
         pattern: String,
         /// File with the JSON Schema; `-` is standard input.
         file: PathBuf,
+        /// Check only events of this type; repeat the option for several.
+        #[arg(long = "type", value_name = "TYPE")]
+        types: Vec<String>,
         /// all (the default), topics or queues.
         #[arg(long, value_name = "KIND", value_parser = parse_keyword)]
         apply_to: Option<String>,
@@ -91,12 +97,13 @@ pub(super) fn schemas(args: &SchemasArgs) -> Result<Exit, FatalError> {
             admin.list_with("schemas", COLUMNS, |entry| json!(entry.vhost), options)
         }
         Some(Action::Show { name }) => admin.describe(&["schemas", name], &[COLUMNS, DETAILS]),
-        Some(Action::Set { name, pattern, file, apply_to, mode, check_formats }) => {
+        Some(Action::Set { name, pattern, file, types, apply_to, mode, check_formats }) => {
             let schema: Value = serde_json::from_str(read_json(file)?.get())
                 .map_err(|error| FatalError::usage(format!("invalid schema: {error}")))?;
             let body = json!({
                 "pattern": pattern,
                 "schema": schema,
+                "types": (!types.is_empty()).then_some(types),
                 "apply_to": apply_to,
                 "mode": mode,
                 "check_formats": check_formats,

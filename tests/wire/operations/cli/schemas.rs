@@ -20,6 +20,10 @@ fn schema_with_a_byte_order_mark_is_tried_enforced_and_deleted() {
     cli.prints("schemas show order", "check formats false");
     cli.stdin("{").fails("schemas set order orders.* -", 2, "invalid JSON in standard input");
     cli.fails(publish, 1, "/id");
+    with_schema.ok("schemas set order orders.* - --type placed --type paid");
+    cli.prints("schemas show order", "types placed,paid");
+    cli.ok(publish);
+    cli.fails(&format!("{publish} --type paid"), 1, "/id");
     cli.ok("schemas delete order");
     cli.ok(publish);
 

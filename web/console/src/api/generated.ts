@@ -990,6 +990,7 @@ export type Schema = {
   pattern: string;
   apply_to: "all" | "topics" | "queues";
   mode: "enforce" | "warn";
+  types: string[];
   check_formats: boolean;
   schema: Record<string, unknown> | boolean;
   checked: number;

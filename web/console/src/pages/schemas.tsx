@@ -32,6 +32,13 @@ function saving(schema?: Schema): Action {
         placeholder: "orders.#",
         hint: "The topics or queues to check. * matches one word, and # any number of words.",
       },
+      {
+        name: "types",
+        label: "Event types",
+        initial: schema?.types?.join(", "),
+        placeholder: "order.created, order.changed",
+        hint: "Checks only events of these types, separated by commas. Leave it empty to check all.",
+      },
       { name: "apply_to", label: "Applies to", options: targets, initial: schema?.apply_to, half: true },
       { name: "mode", label: "Mode", options: ["enforce", "warn"], initial: schema?.mode, half: true },
       {
@@ -54,6 +61,7 @@ function saving(schema?: Schema): Action {
       const name = schema?.name ?? values.text("name");
       const body = {
         pattern: values.text("pattern"),
+        types: values.text("types").split(",").map((type) => type.trim()).filter(Boolean),
         apply_to: values.text("apply_to"),
         mode: values.text("mode"),
         check_formats: values.flag("check_formats"),
@@ -114,6 +122,7 @@ export function SchemaPage({ name }: { name: string }): JSX.Element {
             <Facts
               items={[
                 ["Pattern", <code>{schema.pattern}</code>],
+                ["Event types", schema.types?.join(", ") || "all"],
                 ["Applies to", schema.apply_to],
                 ["Mode", schema.mode],
                 ["Check formats", yesNo(schema.check_formats ?? true)],

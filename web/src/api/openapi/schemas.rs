@@ -203,6 +203,7 @@ fn foreign() -> Vec<(&'static str, Value)> {
         (text(), "name vhost pattern"),
         (one_of(&["all", "topics", "queues"]), "apply_to"),
         (one_of(&["enforce", "warn"]), "mode"),
+        (list(text()), "types"),
         (boolean(), "check_formats"),
         (json!({"anyOf": [object(), boolean()]}), "schema"),
     ];

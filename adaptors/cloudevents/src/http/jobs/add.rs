@@ -19,11 +19,12 @@ use uuid::Uuid;
 
 use super::input::{JobInput, invalid, parse};
 use super::{call, is_hidden, refusal};
-use crate::http::Context;
+use crate::http::batch::Culprit;
 use crate::http::input::Route;
 use crate::http::problem::Problem;
 use crate::http::publish::{IDEMPOTENCY_KEY, Target, report_too_large};
 use crate::http::response::json_response;
+use crate::http::{Context, body};
 
 pub(super) async fn add(
     context: &Context,
@@ -38,15 +39,16 @@ pub(super) async fn add(
     let permission = principal.check(Access::Write, Kind::Queue, &queue, vhost);
     // A limit of 0 discards a forbidden body without buffering it.
     let bytes_max = if permission.is_ok() { context.settings.batch_bytes_max } else { 0 };
-    let body = route.read_body(context, &head.headers, body, bytes_max).await;
+    let body = body::read(&head.headers, body, bytes_max, &context.http.budget).await;
     permission.inspect_err(|error| client.report_refusal(error))?;
     let report = |problem: &Problem| report_too_large(client, Some(&Target::Queue(queue.clone())), problem);
     let body = body.inspect_err(report)?;
     let json = strip_byte_order_mark(&body).trim_ascii_start();
     let is_batch = json.starts_with(b"[");
     let mut jobs = if is_batch {
-        read_batch(context, &queue, json)
+        read_batch(context, route, &queue, json)
     } else {
+        route.check_body(json)?;
         read_job(context, &queue, json, "").map(|job| vec![job])
     }
     .inspect_err(report)?;
@@ -59,6 +61,7 @@ pub(super) async fn add(
         }
     });
     let trace = TraceContext::from_http(&head.headers);
+    let has_own_id: Vec<_> = jobs.iter().map(|job| job.has_custom_id).collect();
     let mut ids = Vec::with_capacity(jobs.len());
     for (job, index) in jobs.iter_mut().zip(0..) {
         ids.push(job.id.get_or_insert_with(|| generate_id(dedup, index)).to_string());
@@ -70,12 +73,21 @@ pub(super) async fn add(
         last.dedup = dedup;
     }
 
-    let reply = call(client, JobRequest::PushFlow(jobs)).await.map_err(|error| match error {
-        BrokerError::Conflict => {
-            Problem::new(409, "conflict", "the Idempotency-Key was already used with another body")
+    let reply = call(client, JobRequest::PushFlow(jobs)).await.map_err(|error| {
+        let (index, error) = error.split();
+        let problem = match error {
+            BrokerError::Conflict => {
+                Problem::new(409, "conflict", "the Idempotency-Key was already used with another body")
+            }
+            error if is_hidden(&error) => Problem::new(409, "exists", "a job with this id already exists"),
+            error => refusal(error),
+        };
+        match index {
+            Some(index) => {
+                problem.caused_by(Culprit::new(index, has_own_id[index].then(|| ids[index].clone())))
+            }
+            None => problem,
         }
-        error if is_hidden(&error) => Problem::new(409, "exists", "a job with this id already exists"),
-        error => refusal(error),
     })?;
     let mut added = if is_batch { json!({"ids": ids}) } else { json!({"id": ids.first()}) };
     if let JobReply::Jobs(jobs) = &reply
@@ -95,7 +107,7 @@ fn generate_id(dedup: Option<Dedup>, index: u128) -> JobId {
     dedup.map_or_else(Uuid::now_v7, derive).to_string().into()
 }
 
-fn read_batch(context: &Context, queue: &Name, json: &[u8]) -> Result<Vec<NewJob>, Problem> {
+fn read_batch(context: &Context, route: Route, queue: &Name, json: &[u8]) -> Result<Vec<NewJob>, Problem> {
     let max = context.settings.batch_events_max;
     let (elements, count) = read_array(json, max)
         .map_err(|error| Problem::new(400, "bad_request", format!("the body is invalid: {error}")))?;
@@ -106,17 +118,22 @@ fn read_batch(context: &Context, queue: &Name, json: &[u8]) -> Result<Vec<NewJob
             format!("the batch has {count} jobs: expected at most {max}"),
         ));
     }
+    let target = Target::Queue(queue.clone());
     let mut ids = HashSet::new();
     let mut jobs = Vec::with_capacity(count);
     for (index, element) in elements.into_iter().enumerate() {
         let prefix = format!("/{index}");
-        let job = read_job(context, queue, element.get().as_bytes(), &prefix)?;
+        let text = element.get().as_bytes();
+        let blame = |problem: Problem| problem.caused_by(Culprit::read(index, text, Some(&target), None));
+        // The error for the whole body has the element's position in its text.
+        route.check_body(text).map_err(|own| blame(route.check_body(json).err().unwrap_or(own)))?;
+        let job = read_job(context, queue, text, &prefix).map_err(blame)?;
         if let Some(id) = &job.id
             && !ids.insert(JobId::clone(id))
         {
-            return Err(invalid(&prefix, "id", &format!("repeats the id {id:?}")));
+            return Err(blame(invalid(&prefix, "id", &format!("repeats the id {id:?}"))));
         }
-        jobs.push(job);
+        jobs.push(NewJob { position: Some(index), ..job });
     }
     Ok(jobs)
 }

@@ -19,7 +19,7 @@ use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
 use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_broker::external::ExternalPosition;
-use framegate_broker::{Cursor, Dedup, Name, Publish, Published};
+use framegate_broker::{Cursor, Name, Publish, Published};
 use framegate_frame::names::{BAGGAGE, EMTTL, ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, Serializer};
@@ -28,6 +28,7 @@ use uuid::Uuid;
 
 use self::header::header_of;
 pub(crate) use self::target::{Target, report_too_large};
+use super::batch::Culprit;
 use super::problem::Problem;
 use super::query::Query;
 use crate::codec::Codec;
@@ -114,6 +115,8 @@ pub(crate) struct PublishContext<'a> {
 pub(crate) struct PreparedEvent {
     pub(crate) attributes: AttributeList,
     pub(crate) publish: Publish,
+    /// Whether the publisher chose the id.
+    pub(crate) has_own_id: bool,
 }
 
 impl PreparedEvent {
@@ -174,7 +177,7 @@ pub(crate) fn read(context: &PublishContext<'_>, mode: Mode, body: Bytes) -> Res
                 BatchError::Text(error) => error.into(),
                 BatchError::TooMany { .. } => Problem::new(413, "too_large", error.to_string()),
             })?;
-            let check = |(index, event): (usize, Result<Event, EventError>)| {
+            let check = |index: usize, event: Result<Event, EventError>| {
                 let event = event?;
                 let bytes = event.data.bytes().len();
                 if bytes > context.settings.event_bytes_max {
@@ -182,7 +185,11 @@ pub(crate) fn read(context: &PublishContext<'_>, mode: Mode, body: Bytes) -> Res
                 }
                 prepare(context, event, &format!("/{index}"))
             };
-            Ok(Submission::Batch(events.into_iter().enumerate().map(check).collect()))
+            let checked = events.into_iter().enumerate().map(|(index, (json, event))| {
+                let culprit = || Culprit::read(index, json, context.target, context.fallback);
+                check(index, event).map_err(|problem| problem.caused_by(culprit()))
+            });
+            Ok(Submission::Batch(checked.collect()))
         }
     }
 }
@@ -229,7 +236,8 @@ fn prepare_at(
     let target = select_target(context, &event, location)?;
     let key = headers.get(IDEMPOTENCY_KEY);
     let deduplicates = !prefers(headers, "dedupe", "none");
-    let dedup = if event.get(ID).is_some() {
+    let has_own_id = event.get(ID).is_some();
+    let dedup = if has_own_id {
         if key.is_some() {
             context.codec.warn_ignored("Idempotency-Key", "events are deduplicated by their source and id");
         }
@@ -252,7 +260,8 @@ fn prepare_at(
     if let Some(baggage) = baggage {
         event.set_default(BAGGAGE, &baggage);
     }
-    build_publish(context, event, target, dedup, location)
+    let publish = Publish { dedup, ..build_publish(context, &event, target, location)? };
+    Ok(PreparedEvent { attributes: event.attributes, publish, has_own_id })
 }
 
 fn select_target(
@@ -278,12 +287,11 @@ fn select_target(
 
 fn build_publish(
     context: &PublishContext<'_>,
-    event: Event,
+    event: &Event,
     target: Target,
-    dedup: Option<Dedup>,
     location: &dyn Fn(&str) -> Location,
-) -> Result<PreparedEvent, Problem> {
-    let inbound = context.codec.decode(&event, context.now_ms)?;
+) -> Result<Publish, Problem> {
+    let inbound = context.codec.decode(event, context.now_ms)?;
     if inbound.ttl_ms.is_none() {
         for (name, expected) in [(EMTTL, "a number of milliseconds"), ("expirytime", "an RFC 3339 time")] {
             if event.get(name).is_some() {
@@ -291,9 +299,7 @@ fn build_publish(
             }
         }
     }
-    let mut publish = target.publish(inbound);
-    publish.dedup = dedup;
-    Ok(PreparedEvent { attributes: event.attributes, publish })
+    Ok(target.publish(inbound))
 }
 
 /// Returns whether a `Prefer` header (RFC 7240) contains `name=value`.
@@ -396,6 +402,9 @@ pub(crate) fn partial(accepted: usize, rejected: &[(usize, Problem)]) -> Value {
             let mut entry = json!({
                 "index": index, "status": problem.status, "code": problem.code, "detail": problem.detail,
             });
+            for (name, value) in problem.culprit.iter().flat_map(|culprit| culprit.members("id")) {
+                entry[name] = value;
+            }
             if !problem.violations.is_empty() {
                 entry["errors"] = problem.violations.iter().map(super::problem::violation_json).collect();
             }

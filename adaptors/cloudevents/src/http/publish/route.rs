@@ -19,6 +19,7 @@ use super::{
     Accepted, Mode, PreparedEvent, PublishContext, Submission, batch_accepted, batch_error, mistakes,
     partial, prefers, read, with_position,
 };
+use crate::http::batch::{self, Label};
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::response::{accepted_response, json_response};
@@ -44,7 +45,7 @@ pub(crate) async fn publish(
     if let Some(Target::Topic(topic)) = target {
         warnings.check_topic(topic);
     }
-    let PreparedEvent { attributes, publish } = event;
+    let PreparedEvent { attributes, publish, .. } = event;
     // The values keep the connection's read buffer from being reused. The map itself serves the response.
     headers.clear();
     let published = client.publish(publish).await.map_err(|error| publish_error(target, error))?;
@@ -128,10 +129,15 @@ async fn publish_all(
     if let Some(problem) = batch_error(&events) {
         return Err(problem);
     }
-    let count = events.len();
-    let publishes: Vec<Publish> = events.into_iter().flatten().map(|prepared| prepared.publish).collect();
-    let reply = client.publish_all(publishes).await.map_err(|error| publish_error(target, error))?;
-    Ok((StatusCode::ACCEPTED, batch_accepted(count, reply.published())))
+    if events.is_empty() {
+        return Ok((StatusCode::ACCEPTED, batch_accepted(0, &[])));
+    }
+    let events: Vec<_> = events.into_iter().flatten().collect();
+    let labels: Vec<_> = events.iter().map(Label::of).collect();
+    let reply = client.broker.call(&client.principal, &client.vhost, batch::request(events)).await;
+    let reply =
+        reply.map_err(|error| batch::refusal(error, &labels, |error| publish_error(target, error)))?;
+    Ok((StatusCode::ACCEPTED, batch_accepted(labels.len(), reply.published())))
 }
 
 /// Publishes the valid events in order, and reports the others.
@@ -145,26 +151,30 @@ async fn publish_valid(
     let mut rejected = Vec::new();
     for (index, event) in events.into_iter().enumerate() {
         match event {
-            Ok(prepared) => valid.push((index, prepared.publish)),
+            Ok(prepared) => valid.push(((index, Label::of(&prepared)), prepared.publish)),
             Err(problem) => rejected.push((index, problem)),
         }
     }
-    let (indexes, publishes): (Vec<usize>, Vec<Publish>) = valid.into_iter().unzip();
+    let (labels, publishes): (Vec<(usize, Label)>, Vec<Publish>) = valid.into_iter().unzip();
     let failures = publish_each(context, client, publishes).await?;
-    let accepted = indexes.len() - failures.len();
+    let accepted = labels.len() - failures.len();
     let is_outage = |error: &BrokerError| {
         matches!(error, BrokerError::Engine { failure: EngineFailure::Unavailable, .. })
     };
     if let (0, Some((_, error))) = (accepted, failures.iter().find(|(_, error)| is_outage(error))) {
         return Err(error.clone().into());
     }
-    rejected.extend(failures.into_iter().map(|(at, error)| (indexes[at], publish_error(target, error))));
+    rejected.extend(failures.into_iter().map(|(at, error)| {
+        let (index, label) = &labels[at];
+        (*index, publish_error(target, error).caused_by(label.culprit(*index)))
+    }));
     rejected.sort_by_key(|(index, _)| *index);
     if let (0, Some((_, first))) = (accepted, rejected.first()) {
         let detail = format!("no event of the batch was accepted; first error: {}", first.detail);
         let violations =
             rejected.iter().flat_map(|(_, problem)| problem.violations.clone()).take(100).collect();
-        return Err(Problem { violations, ..Problem::new(422, "nothing_accepted", detail) });
+        let culprit = first.culprit.clone();
+        return Err(Problem { violations, culprit, ..Problem::new(422, "nothing_accepted", detail) });
     }
     Ok((StatusCode::OK, partial(accepted, &rejected)))
 }

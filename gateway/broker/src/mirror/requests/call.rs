@@ -83,7 +83,10 @@ impl Call {
     pub(super) fn into_request(self, restore: &RestoreFilter) -> Result<Request, BrokerError> {
         Ok(match self {
             Self::Publish(publish) => Request::Publish(publish),
-            Self::Atomic(parts) => Request::Atomic(parts.into_iter().map(Request::Publish).collect()),
+            Self::Atomic(parts) => {
+                let part = |publish| Request::Publish(Publish { answer: Answer::Part, ..publish });
+                Request::Atomic(parts.into_iter().map(part).collect())
+            }
             Self::Consume(consume) => Request::Consume(consume),
             Self::ConsumeGroup { consume, group, name, filter } => {
                 let filter = filter.map(|text| restore_filter(&text, restore)).transpose()?;

@@ -201,7 +201,7 @@ enums! {
         _
     }
     JobReport { 0 Result(json), 1 Error(error) }
-    Answer { 0 None, 1 Cumulative, 2 Reply }
+    Answer { 0 None, 1 Cumulative, 2 Reply; Answer::Part }
     Lease { 0 Positions(consumer, positions), 1 Token(token) }
     Outcome {
         0 Ack, 1 Requeue { delay_ms }, 2 Reject, 3 Undeliverable, 4 Extend { lease_ms };
@@ -322,7 +322,9 @@ impl Field for Publish {
         self.keys.write(out);
         let is_to_topic = !matches!(self.kind, PublishKind::Routed | PublishKind::Queue);
         (self.mandatory, (is_to_topic, self.kind == PublishKind::Queue)).write(out);
-        ((self.needs_queue, self.answer), (self.refuse_held, self.persistent)).write(out);
+        // Release 0.1.4 does not know `Part`. The owner assumes it for every part of an atomic request.
+        let answer = if self.answer == Answer::Part { Answer::None } else { self.answer };
+        ((self.needs_queue, answer), (self.refuse_held, self.persistent)).write(out);
         ((self.priority, self.ttl_ms), (self.delay_ms, self.delay_by_exchange)).write(out);
         self.dedup.write(out);
         self.publisher.write(out);

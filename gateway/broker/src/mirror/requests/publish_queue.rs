@@ -25,7 +25,7 @@ use crate::lock::LockExt as _;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::name::Name;
-use crate::types::request::{Reply, Request};
+use crate::types::request::{Answer, Reply, Request};
 
 /// The limit on unanswered publishes, which also bounds their memory on the owner.
 const UNANSWERED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -116,12 +116,14 @@ impl PublishQueue {
             vhost: vhost.clone(),
             users_version,
         };
-        let result =
-            Call::of_publishes(request).and_then(|call| self.push(login, call)).ok_or_else(not_taken)?;
+        let call = Call::of_publishes(request).ok_or_else(not_taken)?;
+        let wants_position =
+            matches!(&call, Call::Atomic(parts) if parts.iter().any(|part| part.answer == Answer::Part));
+        let result = self.push(login, call).ok_or_else(not_taken)?;
         record(Attempt::Unanswered);
         let PublishResult { reply, .. } = result.await.map_err(|_| BrokerError::Interrupted)?;
         record(if reply.is_some() { Attempt::Answered } else { before });
-        reply.ok_or_else(not_taken)?
+        reply.ok_or_else(not_taken)?.map_err(|error| if wants_position { error } else { error.split().1 })
     }
 
     /// Returns `None` if the queue is closed or full.

@@ -150,7 +150,7 @@ fn validate(
     let mut retained_growth = 0;
     // A writer may rely on its lease to prove that it still owns the keys, for example after a session takeover.
     let has_writes = tasks.iter().any(|task| matches!(task, Task::KvWrite(..)));
-    for task in tasks {
+    let mut check = |task: &Task| -> Result<(), Box<Refusal>> {
         match task {
             Task::Refused(error) => return Err(error.clone().into()),
             Task::RefusedPublish(refusal, _) => return Err(refusal.clone()),
@@ -176,7 +176,7 @@ fn validate(
                     overflow::reserve(shard, targets, &publish.frame, &mut reservations)
                         .map_err(|error| Refusal::of_publish(error, publish))?;
                 }
-                let Some(dedup) = &publish.dedup else { continue };
+                let Some(dedup) = &publish.dedup else { return Ok(()) };
                 let earlier = content_by_key.insert(dedup.key, dedup.content).or(original);
                 if earlier.is_some_and(|content| content != dedup.content) {
                     return Err(Refusal::of_publish(BrokerError::Conflict, publish));
@@ -216,8 +216,10 @@ fn validate(
                 return Err(UNSUPPORTED.into());
             }
         }
-    }
-    Ok(())
+        Ok(())
+    };
+    let mut parts = tasks.iter().enumerate();
+    parts.try_for_each(|(index, task)| check(task).map_err(|refusal| refusal.at(task.position(index))))
 }
 
 /// Creates missing queues and topics in advance, because a limit can make that fail.
@@ -227,12 +229,13 @@ fn create_targets(
     vhost: &Name,
     tasks: &mut [Task],
 ) -> Result<(), Box<Refusal>> {
-    for task in tasks {
+    for (index, task) in tasks.iter_mut().enumerate() {
+        let position = task.position(index);
         if let Task::Publish(RoutedPublish { publish, targets, creation, .. }) = task
             && original_content(shard, publish).is_none()
         {
             publish::create_targets(shard, connection, vhost, publish, creation, targets)
-                .map_err(|error| Refusal::of_publish(error, publish))?;
+                .map_err(|error| Refusal::of_publish(error.at(position), publish))?;
         }
     }
     Ok(())

@@ -89,7 +89,7 @@ pub(super) fn handle(
         && outcome.rejected_by.is_empty()
     {
         let confirm = match answer {
-            Answer::None => return,
+            Answer::None | Answer::Part => return,
             Answer::Cumulative => Effect::Confirmed { upto: id },
             Answer::Reply => Effect::Reply(id, Ok(Reply::Published(outcome.published))),
         };

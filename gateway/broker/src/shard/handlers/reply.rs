@@ -19,7 +19,7 @@ pub(super) fn gated(shard: &mut Shard, to: AnswerTo, result: Result<Reply, Broke
 /// Returns the gate of an error. One about the request itself or about the load does not wait, because a client
 /// needs it most while the disk is slow.
 pub(super) fn error_gate(shard: &Shard, error: &BrokerError) -> Lsn {
-    match error {
+    match error.cause() {
         BrokerError::Forbidden { .. }
         | BrokerError::Invalid { .. }
         | BrokerError::TooLarge { .. }

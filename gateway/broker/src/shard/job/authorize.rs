@@ -95,9 +95,8 @@ pub(crate) fn authorize(
     };
 
     match request {
-        JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => jobs
-            .iter()
-            .try_for_each(|job| {
+        JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
+            let check = |job: &NewJob| {
                 let links = &job.dependencies;
                 check_queue(Access::Write, &job.queue)?;
                 links.parent_queue.iter().try_for_each(|queue| check_queue(Access::Write, queue))?;
@@ -111,10 +110,10 @@ pub(crate) fn authorize(
                 let mut linked = links.needs.iter().chain(&links.children);
                 linked
                     .try_for_each(|id| check_job(Access::Write, id).or_else(|_| check_job(Access::Read, id)))
-            })
-            .and_then(|()| {
-                if may_read_all { Ok(()) } else { check_inherited_errors(state, vhost, jobs, principal) }
-            }),
+            };
+            jobs.iter().try_for_each(|job| check(job).map_err(|error| error.at(job.position)))?;
+            if may_read_all { Ok(()) } else { check_inherited_errors(state, vhost, jobs, principal) }
+        }
         JobRequest::RemoveChildren(parent) => {
             check_job(Access::Write, parent)?;
             removable_children(state, vhost, parent).iter().try_for_each(|id| check_job(Access::Write, id))

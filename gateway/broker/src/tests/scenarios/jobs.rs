@@ -36,6 +36,7 @@ pub(super) fn new_job(id: &str) -> NewJob {
         dependencies: Default::default(),
         group: None,
         has_custom_id: false,
+        position: None,
         dedup: None,
     }
 }

@@ -294,6 +294,8 @@ pub struct NewJob {
     /// Identifies a `PushFlow` request, so that a retry creates nothing. Only its last job may have this, because
     /// the others are removed again if a later one is refused.
     pub dedup: Option<Dedup>,
+    /// The job's position in a `PushFlow`. If it is set, a refusal that this job causes is `BrokerError::InBatch`.
+    pub position: Option<usize>,
 }
 
 impl NewJob {
@@ -310,6 +312,7 @@ impl NewJob {
             dependencies: NewDependencies::default(),
             group: None,
             has_custom_id: false,
+            position: None,
             dedup: None,
         }
     }

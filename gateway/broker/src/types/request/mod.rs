@@ -115,6 +115,8 @@ pub enum Answer {
     Cumulative,
     /// An individual `Reply::Published`, or an error, under the request id.
     Reply,
+    /// Like `None`, in an atomic request. If this publish causes its refusal, the error is `BrokerError::InBatch`.
+    Part,
 }
 
 /// A message to publish.

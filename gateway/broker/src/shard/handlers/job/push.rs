@@ -84,7 +84,7 @@ pub(super) fn push_flow(
         if let Some(existing) = job.id.as_ref().and_then(|id| state.jobs.get(vhost, id))
             && (existing.job.phase.is_unfinished() || !job.has_custom_id)
         {
-            return Err(JobError::Exists(existing.job.id).into());
+            return Err(BrokerError::from(JobError::Exists(existing.job.id)).at(job.position));
         }
     }
     check_links(shard, vhost, &jobs, PushMode::Flow)?;
@@ -92,6 +92,7 @@ pub(super) fn push_flow(
     let mut created = Vec::with_capacity(jobs.len());
     for (index, job) in jobs.into_iter().enumerate() {
         let frame = job.frame.clone();
+        let position = job.position;
         let body = publish::blob_reference(shard, blobs.get(index).and_then(Option::as_ref));
         match push_for_client(shard, connection, vhost, job, body, PushMode::Flow, principal) {
             Ok(id) => created.push((id, frame)),
@@ -102,7 +103,7 @@ pub(super) fn push_flow(
                         remove_job(shard, &entry, RemovalReason::JobDeleted);
                     }
                 }
-                return Err(error);
+                return Err(error.at(position));
             }
         }
     }

@@ -278,6 +278,7 @@ impl JobCommand {
             dependencies,
             group,
             has_custom_id: false,
+            position: None,
             dedup: None,
         }
     }

@@ -75,6 +75,7 @@ impl Model {
                     dependencies: Default::default(),
                     group: None,
                     has_custom_id: false,
+                    position: None,
                     dedup: None,
                 };
                 runs += u64::from(self.push_job(DETACHED, &job, None, false).is_ok());
