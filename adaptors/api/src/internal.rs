@@ -34,6 +34,7 @@ pub use crate::plugin::owned::{Cleanup, OwnedObjects, OwnedServices};
 pub use crate::plugin::reload::{Reload, Reloads, reloadable_keys};
 pub use crate::plugin::section::typed::{Bounded, parse_section, read_flag, read_value};
 pub use crate::plugin::spelling::spell;
+pub use crate::plugin::startup::Startup;
 pub use crate::plugin::table::{
     is_active, outside_protocols, path_vhost, private_filter, protocols, replaced_protocols,
     retention_readers, start_task,
@@ -43,6 +44,7 @@ pub use crate::session::login_client::LoginClient;
 pub use crate::simple::constructors::{open_simple, open_simple_udp, open_simple_websocket, simple_adaptor};
 pub use crate::text::{BYTE_ORDER_MARK, decode_text, read_text, strip_byte_order_mark};
 pub use crate::webhook::client::http_client_with_tls;
+pub use crate::webhook::worker::run_until_idle;
 
 /// Spawns tasks off the message path.
 pub mod task {

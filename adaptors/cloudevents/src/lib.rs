@@ -85,8 +85,8 @@ inventory::submit! {
         // Hides the secrets in records that have not been migrated yet.
         private_queues: &[webhook::LEGACY_QUEUE],
         reply_prefixes: &[http::call::REPLY_PREFIX],
-        is_private_group: webhook::is_webhook_group,
-        has_dead_letter_store: webhook::is_webhook_group,
+        is_private_group: |group| webhook::webhook_of_group(group).is_some(),
+        webhook_of_group: webhook::webhook_of_group,
         ..ReservedNames::NONE
     }
 }

@@ -121,6 +121,19 @@ pub(crate) const WEBHOOK_RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 pub(crate) const WEBHOOK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Attempts in a webhook's delivery log.
 pub(crate) const WEBHOOK_HISTORY_MAX: usize = 100;
+/// Webhooks of a vhost that keep more than their last attempt in their delivery log.
+pub(crate) const WEBHOOK_HISTORIES_MAX: usize = 1000;
+/// The length of a webhook id that the caller chooses.
+pub(crate) const WEBHOOK_ID_BYTES_MAX: usize = 128;
+/// Webhooks per page of their list, which is also the default.
+pub(crate) const WEBHOOK_PAGE_MAX: u32 = 10_000;
+/// Webhooks of a vhost that keep their connections while they have no events.
+pub(crate) const WEBHOOK_IDLE_WORKERS_MAX: usize = 1000;
+/// Internal: the workers of a vhost that start within `WEBHOOK_START_TIME`, unless they end sooner. It bounds the memory
+/// of an event that wakes every webhook.
+pub(crate) const WEBHOOK_STARTING_MAX: usize = 2048;
+/// Internal: see `WEBHOOK_STARTING_MAX`.
+pub(crate) const WEBHOOK_START_TIME: Duration = Duration::from_millis(250);
 /// How long a replaced webhook secret still signs requests.
 pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
 /// Internal: the wait before subscriptions are loaded again after an error.

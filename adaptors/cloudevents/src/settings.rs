@@ -52,7 +52,7 @@ pub(crate) struct WebhookSettings {
     pub(crate) callback_url: String,
     /// The timeout of one attempt, from DNS resolution to the response headers.
     pub(crate) timeout_ms: u64,
-    /// The maximum number of subscriptions. Zero prevents new ones.
+    /// The maximum number of subscriptions per vhost. Zero prevents new ones.
     pub(crate) subscriptions_max: usize,
     /// A subscription is disabled after failing continuously for this long. Zero means never.
     pub(crate) disable_after_s: u64,
@@ -89,7 +89,7 @@ impl WebhookSettings {
             if (min..=max).contains(&value) { Ok(()) } else { error() }
         };
         range("timeout_ms", self.timeout_ms, 100, 120_000)?;
-        range("subscriptions_max", self.subscriptions_max as u64, 0, 10_000)?;
+        range("subscriptions_max", self.subscriptions_max as u64, 0, 1_000_000)?;
         range("disable_after_s", self.disable_after_s, 0, 365 * 86_400)?;
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
         if self.origin.is_empty() || !self.origin.bytes().all(is_name) {

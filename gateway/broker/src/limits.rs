@@ -90,6 +90,8 @@ pub const GROUP_GAP_MAX: u64 = 65_536;
 pub const GROUP_FAILED_MAX: usize = 500_000;
 /// Maximum number of consumer groups per vhost.
 pub const GROUPS_MAX: usize = 10_000;
+/// What a webhook's group takes from the budget of definitions. It does not count against `GROUPS_MAX`.
+pub const WEBHOOK_GROUP_BYTES: u64 = 2048;
 /// The highest delivery limit of a consumer group or webhook, and the most delays in its retry schedule.
 pub const RETRY_ATTEMPTS_MAX: u32 = 100;
 /// The longest delay in the retry schedule of a consumer group or webhook.

@@ -191,13 +191,38 @@ async function checkContent(ui, clients) {
     assert.equal((await clients.admin("GET", "webhooks")).webhooks[0].state, "paused");
   });
 
+  await check("a webhook is created, shows its next attempt, and is repaired and retried at once", async () => {
+    const sink = (await clients.admin("GET", "webhooks")).webhooks[0].url;
+    await ui.go("webhooks");
+    await ui.button("New webhook").click();
+    await ui.fill({ "Topic or pattern": "repaired", URL: sink.replace("/hook", "/typo"), Id: "repaired" });
+    await ui.dialog.getByLabel("Ask the receiver for its consent").uncheck();
+    await ui.dialog.getByRole("button", { name: "Create" }).click();
+    await ui.expectText("whsec_", ui.dialog);
+    await ui.dialog.getByRole("button", { name: "Done" }).click();
+    await clients.http("PATCH", "v1/subscriptions/repaired", { retry: { scheduleMs: [3_600_000] } });
+    await clients.publish("repaired", "late", 1);
+    await ui.go("webhooks/repaired");
+    await ui.expectRow("Attempts", { Outcome: "retry", Response: "400" });
+    await ui.button("Edit").click();
+    await ui.fill({ URL: sink });
+    await ui.dialog.getByRole("button", { name: "Save" }).click();
+    await ui.heading(sink).waitFor();
+    await assertLayout(ui, "webhook-waiting");
+    await ui.button("Retry now").click();
+    await ui.expectRow("Attempts", { Outcome: "delivered", Attempt: "2" });
+    await ui.button("Send again").first().click();
+    await ui.expectValue("Delivered since start", "2");
+    await clients.http("DELETE", "v1/subscriptions/repaired");
+  });
+
   await check("a webhook whose receiver refuses its events is shown as failing", async () => {
     const sink = (await clients.admin("GET", "webhooks")).webhooks[0].url.replace("/hook", "/wrong");
     const subscription = { sink, handshake: false, config: { topic: MARKUP }, retry: { maxAttempts: 1 } };
     const { id } = await clients.http("POST", "v1/subscriptions", subscription);
     await clients.publish(MARKUP, "refused", 1);
     await ui.go("webhooks");
-    await ui.expectRow("Webhooks", { State: "failing", Delivered: "0", Failed: "1" });
+    await ui.expectRow("Webhooks", { State: "failing", "Delivered since start": "0", Failed: "1" });
     await assertLayout(ui, "webhooks-failing");
     await ui.link(sink).click();
     await ui.expectText("The latest request failed: HTTP status 400");

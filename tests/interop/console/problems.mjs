@@ -79,7 +79,6 @@ export async function checkProblems(ui, clients) {
     await ui.expectRow("Problems", { Reason: "max_length", Count: "2" });
   });
 
-  // A webhook belongs to the listener's vhost.
   await check("the list of problems names a failing webhook", async () => {
     // This listener answers the request with an error.
     const sink = `http://${clients.server.addresses["bunqueue-http"]}/nowhere`;

@@ -3,6 +3,7 @@ import { TRANSPORTS } from "./apps.mjs";
 import { launch } from "./browser.mjs";
 import { checkCalls, checkConsumers, checkLongHandler } from "./calls.mjs";
 import { finish } from "./checks.mjs";
+import { checkDeliveries } from "./deliveries.mjs";
 import { checkEndings } from "./endings.mjs";
 import { checkFallback } from "./fallback.mjs";
 import { checkFaults, checkRenewal } from "./faults.mjs";
@@ -72,6 +73,7 @@ await Promise.all([
   checkReconnects(context),
   checkFrameworks(context),
   checkTutorial(context),
+  checkDeliveries(context),
 ]);
 // A renewal has a deadline in real time, which Chromium can miss while it runs the pages of all other groups.
 await checkRenewal(context);

@@ -9,19 +9,19 @@ use crate::webhooks::subscriptions::{
     ALLOW_LOOPBACK, TopicReader, event_with, fast_retries, start, subscribe, subscription_path,
 };
 
-fn path_of(subscription: &Value) -> String {
+pub(super) fn path_of(subscription: &Value) -> String {
     format!("/v1/subscriptions{}", subscription_path(subscription))
 }
 
 /// Waits until a webhook has `count` dead letters, and returns their first page.
-fn wait_for_dead_letters(gateway: &Gateway, path: &str, count: usize) -> Value {
+pub(super) fn wait_for_dead_letters(gateway: &Gateway, path: &str, count: usize) -> Value {
     wait_until("the dead letters", || {
         let page = gateway.http().get(&format!("{path}/dead-letters"));
         (page["count"] == count && page["deadLetters"].as_array()?.len() == count).then_some(page)
     })
 }
 
-fn wait_for_pending(gateway: &Gateway, count: u64) {
+pub(super) fn wait_for_pending(gateway: &Gateway, count: u64) {
     wait_until("the pending events", || {
         (gateway.admin().get("/webhooks")["webhooks"][0]["pending"] == count).then_some(())
     });
@@ -31,7 +31,7 @@ fn resend(gateway: &Gateway, path: &str) -> Value {
     gateway.http().expect(202, &format!("POST {path}/dead-letters/resend"), &Value::Null)["resent"].take()
 }
 
-fn publish(gateway: &Gateway, topic: &str, id: &str) {
+pub(super) fn publish(gateway: &Gateway, topic: &str, id: &str) {
     assert_eq!(gateway.http().publish(topic, &event_with(json!({"id": id}))).status, 202);
 }
 
@@ -153,6 +153,9 @@ fn a_dead_letter_that_fails_in_a_dead_letter_topic_is_kept() {
     });
     publish(&gateway, "t", "e");
     assert_eq!(TopicReader::open(&gateway, "dead").next(), "e");
+    let letter = gateway.http().get("/v1/topics/dead/history")[0].take();
+    assert_eq!(format!("/v1/subscriptions/{}", letter["framegatewebhook"].as_str().expect("an id")), first);
+    assert_eq!(letter["framegatereason"], "rejected");
     assert_eq!(wait_for_dead_letters(&gateway, &second, 1)["deadLetters"][0]["reason"], "rejected");
     wait_for_dead_letters(&gateway, &first, 0);
 

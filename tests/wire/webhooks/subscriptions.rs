@@ -262,7 +262,7 @@ fn retries_with_the_same_id_and_then_dead_letters() {
     let newest = &log["deliveries"][0];
     assert_eq!(
         (&newest["status"], &newest["attempt"], &newest["outcome"]),
-        (&json!(503), &json!(3), &json!("retry"))
+        (&json!(503), &json!(3), &json!("failed"))
     );
     assert_eq!(log["deliveries"].as_array().map(Vec::len), Some(6), "{log}");
 }

@@ -19,6 +19,7 @@ pub(crate) mod registry;
 pub(crate) mod reload;
 pub(crate) mod section;
 pub(crate) mod spelling;
+pub(crate) mod startup;
 pub(crate) mod state;
 pub(crate) mod table;
 mod vhost_queues;

@@ -90,17 +90,25 @@ impl Response {
     }
 
     /// Discards a short body, so that the connection returns to its pool. Takes at most one second.
-    pub async fn drain(mut self) {
-        let discard = async {
+    pub async fn drain(self) {
+        self.read_start(0).await;
+    }
+
+    /// Like [`drain`](Self::drain), but returns the first `bytes_max` bytes.
+    pub(super) async fn read_start(mut self, bytes_max: usize) -> Vec<u8> {
+        let mut start = Vec::new();
+        let read = async {
             let mut total = 0;
             while total <= DRAIN_BYTES_MAX
                 && let Some(Ok(data)) = self.data().await
             {
                 total += data.len();
+                start.extend(data.iter().take(bytes_max - start.len()));
             }
         };
         // After a timeout, dropping the body closes the connection.
-        let _ = timeout(DRAIN_TIMEOUT, discard).await;
+        let _ = timeout(DRAIN_TIMEOUT, read).await;
+        start
     }
 }
 
@@ -142,6 +150,11 @@ impl HttpClient {
 
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// Returns whether half of the server's outbound connections are in use.
+    pub(super) fn is_short_of_connections(&self) -> bool {
+        !self.connector.allows_idle()
     }
 
     /// Sends a request and waits for the response headers.

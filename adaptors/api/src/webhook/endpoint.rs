@@ -13,6 +13,9 @@ use super::signature::Signature;
 use super::sink::Sink;
 use crate::http::SegmentedBody;
 
+/// How much of a response's body an [`Attempt`] keeps.
+const RESPONSE_BYTES_MAX: usize = 1024;
+
 /// The content of a webhook request, before it is signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -66,6 +69,8 @@ pub struct Attempt {
     pub retry_after: Option<Duration>,
     /// How long the request took.
     pub duration: Duration,
+    /// The start of the response's body.
+    pub response: Vec<u8>,
 }
 
 impl Attempt {
@@ -141,6 +146,10 @@ impl Endpoint {
         None
     }
 
+    pub(super) fn is_short_of_connections(&self) -> bool {
+        self.client.is_short_of_connections()
+    }
+
     pub(super) async fn attempt(
         &self,
         payload: &Payload,
@@ -150,6 +159,7 @@ impl Endpoint {
         let started = Instant::now();
         let mut verdict = Verdict::Retry;
         let mut retry_after = None;
+        let mut start = Vec::new();
         let status = async {
             let mut response = self.post(payload, signature).await?;
             let status = response.status;
@@ -165,14 +175,14 @@ impl Endpoint {
                 }
                 (verdict, _) => verdict,
             };
-            response.drain().await;
+            start = response.read_start(RESPONSE_BYTES_MAX).await;
             Ok(status)
         }
         .await;
         if verdict != Verdict::Delivered {
             tracing::debug!(host = self.sink.authority, ?status, "webhook request failed");
         }
-        Attempt { status, verdict, retry_after, duration: started.elapsed() }
+        Attempt { status, verdict, retry_after, duration: started.elapsed(), response: start }
     }
 }
 

@@ -23,7 +23,7 @@ mod sink;
 mod ssrf;
 mod status;
 mod throttle;
-mod worker;
+pub(crate) mod worker;
 
 pub use batch::Batching;
 pub use capacity::set_connection_limit;

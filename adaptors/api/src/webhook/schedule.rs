@@ -84,7 +84,21 @@ impl<'a> Schedule<'a> {
         self.throttle.as_deref()
     }
 
-    pub(super) fn next(&mut self, now: Instant) -> Step {
+    /// Whether no event is unsent or in flight.
+    pub(super) fn is_idle(&self) -> bool {
+        self.backlog.is_empty() && self.backlog.newest.is_none() && !self.has_request()
+    }
+
+    fn has_request(&self) -> bool {
+        self.oldest_in_flight > 0 || self.newest != Newest::Idle
+    }
+
+    /// While `is_short_of_connections`, a worker sends one request at a time, so that receivers which hang leave
+    /// connections for the others.
+    pub(super) fn next(&mut self, now: Instant, is_short_of_connections: bool) -> Step {
+        if is_short_of_connections && self.has_request() {
+            return Step::Wait(None);
+        }
         if let Some(deadline) = self.throttle().and_then(|throttle| throttle.blocked_until(now)) {
             return Step::Wait(Some(deadline));
         }

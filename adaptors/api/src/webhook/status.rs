@@ -38,6 +38,8 @@ pub struct WebhookStatus {
     pub error: Option<String>,
     /// The time of the next attempt in Unix milliseconds, while the sender pauses for an unavailable receiver.
     pub next_attempt_ms: Option<u64>,
+    /// The time at which the first failed event is due again, in Unix milliseconds.
+    pub next_retry_ms: Option<u64>,
 }
 
 impl WebhookStatus {

@@ -93,7 +93,13 @@ mod tests {
 
     fn answer(status: u16) -> Attempt {
         let verdict = if status < 300 { Verdict::Delivered } else { Verdict::Retry };
-        Attempt { status: Ok(status), verdict, retry_after: None, duration: Duration::ZERO }
+        Attempt {
+            status: Ok(status),
+            verdict,
+            retry_after: None,
+            duration: Duration::ZERO,
+            response: Vec::new(),
+        }
     }
 
     #[test]

@@ -33,17 +33,18 @@ use crate::{asyncapi, sse, webhook};
 
 pub(crate) fn router(http: &HttpContext) -> Router {
     let context = Arc::new(Context::new(http));
-    routes().with_state(Arc::clone(&context)).merge(webhook::router(context))
-}
-
-fn routes() -> Router<Arc<Context>> {
-    Router::new().route("/v1/{*rest}", any(serve))
+    let routes = Router::new().route("/v1/{*rest}", any(serve)).with_state(Arc::clone(&context));
+    // Only the shard's owner sends webhooks.
+    if http.broker.is_mirror() { routes } else { routes.merge(webhook::router(context)) }
 }
 
 pub(crate) const VHOST_ROUTES: VhostRoutes = VhostRoutes::new(
     "cloudevents",
-    |path| Resource::find_named(RESOURCES, path).is_some(),
-    |http| routes().with_state(Arc::new(Context::new(http))),
+    |path| {
+        Resource::find_named(RESOURCES, path).is_some()
+            || Resource::find(webhook::table::RESOURCES, path.trim_end_matches('/')).is_some()
+    },
+    router,
 )
 .with_direct(|http| Box::new(Publishes(Context::new(http))))
 .with_mirrored(is_mirrored)

@@ -26,8 +26,8 @@ const SCHEDULE: &str = "The group's delays between attempts, in milliseconds; th
 const EPHEMERAL: &str = "Sends the events only to current subscribers, without storing them";
 const RETAIN: &str = "Makes each event its topic's retained message, or clears that if the event has no data";
 const DESCRIPTION: &str = "CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket. A topic is created by the first publish or subscription \
-    that names it. The query parameter `vhost` overrides the listener's vhost, except for webhook \
-    subscriptions. An unknown parameter or member is refused. Errors are problem documents (RFC 9457).";
+    that names it. The query parameter `vhost` overrides the listener's vhost. \
+    An unknown parameter or member is refused. Errors are problem documents (RFC 9457).";
 /// Errors that any operation can return.
 const COMMON_ERRORS: &[u16] = &[400, 401, 403, 429, 503];
 const EVENT: &str = "application/cloudevents+json";
@@ -62,6 +62,7 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
             ("Job", jobs::job()),
             ("Schedule", jobs::schedule()),
             ("Problem", schemas::problem()),
+            ("NewSubscription", webhook_schemas::new_subscription()),
             ("Subscription", webhook_schemas::subscription()),
             ("SubscriptionPatch", webhook_schemas::patch()),
             ("SubscriptionView", webhook_schemas::view()),

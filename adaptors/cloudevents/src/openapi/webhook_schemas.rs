@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use super::schemas::{accept, pattern, start_position, topic};
 use crate::limits::{
     WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX, WEBHOOK_HEADERS_MAX,
-    WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX,
+    WEBHOOK_ID_BYTES_MAX, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX,
 };
+use crate::webhook::ID_PATTERN;
 
 /// `whsec_` followed by 24 to 64 bytes in base64, or `whsk_` followed by 32 bytes.
 const SECRET: &str = concat!(
@@ -17,7 +18,17 @@ const SECRET: &str = concat!(
     "|whsk_(?:[A-Za-z0-9+/]{4}){10}[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)$"
 );
 
-/// The body that creates or replaces a subscription.
+/// The body that creates a subscription.
+pub(crate) fn new_subscription() -> Value {
+    let mut schema = subscription();
+    schema["properties"]["id"] = json!({
+        "type": "string", "pattern": ID_PATTERN, "maxLength": WEBHOOK_ID_BYTES_MAX,
+        "description": "Unique in the vhost. The server generates one by default.",
+    });
+    schema
+}
+
+/// The body that replaces a subscription.
 pub(crate) fn subscription() -> Value {
     let mut properties = spec_properties();
     properties["sinkcredential"] = json!({"anyOf": [credential(), {"type": "null"}]});
@@ -54,7 +65,7 @@ pub(crate) fn view() -> Value {
         "owner": {"type": "string"},
         "created": time(),
         "allowedRate": {"type": "integer", "minimum": 1},
-        "secret": {"type": "string", "description": "A generated secret, returned only on creation."},
+        "secret": {"type": "string", "description": "A generated secret, returned only by the creation and its repeats."},
         "secrets": {"type": "integer", "minimum": 0, "description": "The number of active signing secrets."},
         "publicKey": {"type": "string"},
     });
@@ -114,6 +125,7 @@ fn spec_properties() -> Value {
         "source": text,
         "accept": accept(),
         "deadLetterTopic": topic(),
+        "attemptTopic": topic(),
         "secret": {"type": "string", "pattern": SECRET},
         "rate": number(1, 1_000_000),
     }));

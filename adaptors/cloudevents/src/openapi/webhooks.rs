@@ -4,9 +4,11 @@ use framegate_adaptor_api::openapi::{Document, Operation, closed, number, one_of
 use serde_json::{Value, json};
 
 use super::schemas::{name, start_position};
-use super::{COMMON_ERRORS, JSON, with_default};
-use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX};
+use super::{COMMON_ERRORS, GAP, JSON, RESUME, with_default};
+use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, WEBHOOK_PAGE_MAX};
 use crate::webhook::table::{Action, RESOURCES};
+
+const KEY_PATTERN: &str = "^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}";
 
 pub(crate) fn describe(document: &mut Document) {
     for resource in RESOURCES {
@@ -24,12 +26,24 @@ fn operation(action: Action, method: &str) -> Operation {
             "Lists the caller's webhook subscriptions, or all for an administrator",
         )
         .query("topic", "Filters by topic or pattern", name())
-        .response(200, "Subscriptions", [(JSON, list_of("subscriptions", schema("SubscriptionView")))])
+        .query(
+            "limit",
+            "Maximum number of subscriptions",
+            with_default(number(1, WEBHOOK_PAGE_MAX.into()), WEBHOOK_PAGE_MAX),
+        )
+        .query(
+            "after",
+            "The member `next` of the previous page",
+            json!({"type": "string", "pattern": KEY_PATTERN}),
+        )
+        .response(200, "A page of subscriptions, oldest first", [(JSON, page_of_subscriptions())])
         .error_responses("Refused", COMMON_ERRORS),
         Action::Create => {
             Operation::new("createSubscription", "Creates a webhook subscription if its receiver consents")
-                .body(true, [(JSON, schema("Subscription"))])
+                .body(true, [(JSON, schema("NewSubscription"))])
+                .response(200, "The same subscription exists already", view())
                 .response(201, "The subscription, including its secret if the server generated it", view())
+                .response_header(201, RESUME, GAP, one_of(&["gap"]))
                 .response_header(201, "Location", "The path of the subscription", json!({"type": "string"}))
                 .error_responses("Refused", COMMON_ERRORS)
                 .error_responses("Refused", &[409, 413, 422])
@@ -71,12 +85,28 @@ fn operation(action: Action, method: &str) -> Operation {
         Action::Enable => subscription_operation("enableSubscription", "Resumes delivery")
             .response(200, "The updated subscription", view())
             .error_responses("Refused", &[409, 422]),
-        Action::Replay => subscription_operation(
-            "replaySubscription",
-            "Sends the events from a position on again, and skips none",
-        )
-        .required_query("from", "The start position", start_position())
-        .response(202, "The events are pending", []),
+        Action::Replay => {
+            subscription_operation("replaySubscription", "Sends a range of events again, and skips none")
+                .required_query("from", "The start position", start_position())
+                .query("until", "The position of the last event; not `earliest`", start_position())
+                .response(202, "The events are pending", [])
+                .response_header(202, RESUME, GAP, one_of(&["gap"]))
+        }
+        Action::Retry => {
+            subscription_operation("retrySubscription", "Retries the failed events now, and ends a pause")
+                .response(202, "The number of events that were waiting", [(JSON, count_of("retried"))])
+                .error_responses("Refused", &[409])
+        }
+        Action::Resend => {
+            subscription_operation("resendEvent", "Sends one event again, to this subscription only")
+                .required_query(
+                    "offset",
+                    "The `offset` of an attempt or a dead letter",
+                    number(0, u64::MAX - 1),
+                )
+                .response(202, "The event is pending", [(JSON, count_of("resent"))])
+                .error_responses("Refused", &[409])
+        }
         Action::ListDeadLetters => list_dead_letters(),
         Action::ResendDeadLetters => subscription_operation(
             "resendDeadLetters",
@@ -111,6 +141,13 @@ fn list_of(name: &str, schema: Value) -> Value {
     closed(&[name], json!({name: {"type": "array", "items": schema}}))
 }
 
+fn page_of_subscriptions() -> Value {
+    let mut page = list_of("subscriptions", schema("SubscriptionView"));
+    page["properties"]["next"] =
+        json!({"type": "string", "description": "Present if there is another page."});
+    page
+}
+
 fn count_of(name: &str) -> Value {
     closed(&[name], json!({name: {"type": "integer", "minimum": 0}}))
 }
@@ -118,7 +155,7 @@ fn count_of(name: &str) -> Value {
 fn list_dead_letters() -> Operation {
     let count = |description: &str| json!({"type": "integer", "minimum": 0, "description": description});
     let dead_letter = json!({
-        "offset": count("The position among the dead letters."),
+        "offset": count("The offset by which the event can be resent."),
         "time": time(),
         "webhook": {"type": "string"},
         "reason": one_of(&["delivery_limit", "rejected", "expired", "undeliverable", "disabled"]),
@@ -130,7 +167,7 @@ fn list_dead_letters() -> Operation {
         "count": count("The dead letters on all pages."),
         "evicted": count("The dead letters that the age and size limits have removed."),
         "deadLetters": {"type": "array", "items": dead_letter},
-        "next": count("The offset of the next page, if there is one."),
+        "next": count("Pass it as `from=offset:NEXT` for the next page, if there is one."),
     });
     let max = with_default(number(1, HISTORY_EVENTS_MAX.into()), HISTORY_EVENTS_DEFAULT);
     subscription_operation(
@@ -150,10 +187,10 @@ fn attempt() -> Value {
     let text = json!({"type": "string"});
     let count = json!({"type": "integer", "minimum": 0});
     let members = json!({
-        "id": text, "events": count, "attempt": count, "time": {"type": "string", "format": "date-time"}, "durationMs": count,
-        "outcome": text, "status": count, "error": text,
+        "id": text, "eventId": text, "offset": count, "events": count, "attempt": count, "time": {"type": "string", "format": "date-time"}, "durationMs": count,
+        "outcome": one_of(&["delivered", "retry", "failed", "rejected", "gone"]), "status": count, "error": text,
     });
-    closed(&["id", "events", "attempt", "time", "durationMs", "outcome"], members)
+    closed(&["id", "eventId", "offset", "events", "attempt", "time", "durationMs", "outcome"], members)
 }
 
 fn test_result() -> Value {

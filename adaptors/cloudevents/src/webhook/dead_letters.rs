@@ -13,9 +13,13 @@ use serde_json::value::RawValue;
 use crate::codec::{Codec, SplitJson};
 use crate::event::format_time;
 
-/// The state of one subscription's store.
+/// The state of one subscription's groups.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counts {
+    /// Whether a topic of its store exists.
+    pub(super) has_store: bool,
+    /// When the first failed event is due again.
+    pub(super) next_retry_ms: Option<u64>,
     pub(super) dead: u64,
     /// The dead letters that the store's age and size limits have removed.
     pub(super) evicted: u64,
@@ -23,13 +27,22 @@ pub(super) struct Counts {
     pub(super) resent: Option<u64>,
 }
 
-/// Returns the counts of all stores, by the name of their group. Problem reports show them, so this does not wait for
-/// the disk.
+/// Returns the counts of the groups that have a store or a retry, by name. Problem reports show them, so this does not
+/// wait for the disk.
 pub(super) async fn count_all(client: &Client) -> Result<HashMap<Name, Counts>, BrokerError> {
     let groups = client.broker.admin().monitor(&client.vhost).groups(None).await?;
     let mut stores = HashMap::<Name, Counts>::new();
-    for group in groups.iter().filter(|group| DeadLetterStore::contains(&group.spec.topic)) {
+    for group in &groups {
+        let is_of_store = DeadLetterStore::contains(&group.spec.topic);
+        if !is_of_store && group.next_retry_ms.is_none() {
+            continue;
+        }
         let counts = stores.entry(group.spec.name.clone()).or_default();
+        counts.next_retry_ms = counts.next_retry_ms.into_iter().chain(group.next_retry_ms).min();
+        if !is_of_store {
+            continue;
+        }
+        counts.has_store = true;
         if group.spec.topic == DeadLetterStore::of(&group.spec.name)?.dead {
             counts.dead = group.lag;
             counts.evicted = group.counts.lost;
@@ -53,6 +66,7 @@ pub(super) struct Page<'a> {
 
 #[derive(Serialize)]
 struct Entry<'a> {
+    /// The offset by which the event can be resent.
     offset: u64,
     time: String,
     webhook: &'a str,
@@ -88,7 +102,7 @@ fn entry<'a>(webhook: &'a str, event: &FeedEvent, codec: &Codec) -> Option<Entry
     let original = Egress { envelope: &envelope, origin: &letter.origin, ..codec.feed_event(event) };
     let json = codec.split_json(original);
     Some(Entry {
-        offset: event.origin.seq,
+        offset: letter.origin.seq,
         time: format_time(event.envelope.time_ms),
         webhook,
         reason: letter.reason.to_string(),

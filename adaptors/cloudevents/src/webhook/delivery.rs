@@ -1,82 +1,107 @@
 //! Outbound requests of a subscription: the handshake, test events and the delivery worker.
 //!
-//! Changing or pausing a subscription uses one attempt of each fetched event.
-//!
 //! An event that reaches the topic's age limit goes to the `deadLetterTopic`. While no worker runs, the broker does not
 //! know the subscription's filters, and also dead-letters events that they exclude.
 //!
 //! A retried batch keeps its `webhook-id` unless other events have joined it, or it is split.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use bytes::Bytes;
-use framegate_adaptor_api::internal::task;
-use framegate_adaptor_api::util::now_ms;
 use framegate_adaptor_api::webhook::{
-    Batching, ConnectionPool, Endpoint, Handler, HttpClient, OwnerAccess, Payload, Report, SendError,
-    Signature, Throttle, Verdict, Worker,
+    Batching, ConnectionPool, Endpoint, HttpClient, OwnerAccess, Payload, SendError, Signature, Worker,
 };
 use framegate_adaptor_api::{Client, Egress};
-use framegate_broker::external::patterns_overlap;
-use framegate_broker::internal::Action;
-use framegate_broker::{
-    DeathReason, Delivery, Envelope, Filter, GroupStart, HeaderTable, Name, Origin, Outcome, Principal,
-};
+use framegate_broker::{Delivery, Envelope, GroupStart, HeaderTable, Name, Origin, Principal};
 use framegate_frame::{Frame, FrameKind, names};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::handler::{Disable, SubscriptionHandler};
 use super::handshake::{self, Consent, REQUEST_ORIGIN};
-use super::history::{Attempt, History};
+use super::history::{Histories, History};
 use super::payload::{self, Mode};
 use super::policy::retry_policy;
 use super::record::{Record, Status};
 use super::spec::Spec;
-use crate::codec::Codec;
 use crate::event::EVENT_LIMITS;
-use crate::filter::Filters;
 use crate::http::Context;
 use crate::http::problem::Problem;
-use crate::limits::{WEBHOOK_BATCH_BYTES, WEBHOOK_HANDSHAKE_TIMEOUT};
+use crate::limits::{
+    WEBHOOK_BATCH_BYTES, WEBHOOK_HANDSHAKE_TIMEOUT, WEBHOOK_IDLE_WORKERS_MAX, WEBHOOK_STARTING_MAX,
+};
 use crate::settings::explain_refusal;
-use crate::source::group::member_filter;
 
-/// Called with the reason when a worker's subscription must be disabled.
-type Disable = Box<dyn Fn(Arc<Record>, &'static str) + Send + Sync>;
-
+/// What the subscriptions of a vhost share.
 pub(super) struct Dispatcher {
-    context: Arc<Context>,
+    pub(super) context: Arc<Context>,
     client: HttpClient,
+    /// The vhost's generation when its subscriptions were loaded.
+    generation: u64,
+    pub(super) histories: Histories,
+    pub(super) starting_workers: Semaphore,
+    pub(super) idle_workers: Semaphore,
+    pub(super) disable: Disable,
 }
 
 impl Dispatcher {
-    pub(super) fn new(context: Arc<Context>) -> Self {
+    pub(super) fn new(context: Arc<Context>, generation: u64, disable: Disable) -> Self {
         let settings = &context.settings.webhooks;
         let client = HttpClient::for_server(
             &context.http,
             settings.address_filter(),
             Duration::from_millis(settings.timeout_ms),
         );
-        Self { context, client }
+        Self {
+            context,
+            client,
+            generation,
+            histories: Histories::default(),
+            starting_workers: Semaphore::new(WEBHOOK_STARTING_MAX),
+            idle_workers: Semaphore::new(WEBHOOK_IDLE_WORKERS_MAX),
+            disable,
+        }
+    }
+
+    /// Returns whether the vhost still exists. A later one of the same name must not get these subscriptions.
+    pub(super) fn is_current(&self) -> bool {
+        let http = &self.context.http;
+        http.broker.admin().vhost_generation(&http.vhost) == Some(self.generation)
+    }
+
+    /// Returns the path of a subscription, or of something below it. It names any vhost but `listener`, the default.
+    pub(super) fn path(&self, rest: &str, listener: &Name) -> String {
+        match &self.context.http.vhost {
+            vhost if vhost == listener => format!("/v1/subscriptions/{rest}"),
+            vhost => {
+                format!("/v1/subscriptions/{rest}?vhost={}", utf8_percent_encode(vhost, NON_ALPHANUMERIC))
+            }
+        }
     }
 
     /// Requests the receiver's consent. Returns the resulting status and the granted rate.
     ///
     /// Without consent, the subscription is pending if a callback URL is configured, and is rejected
     /// otherwise.
-    pub(super) async fn handshake(&self, id: &str, spec: &Spec) -> Result<(Status, Option<u32>), Problem> {
+    pub(super) async fn handshake(
+        &self,
+        id: &str,
+        spec: &Spec,
+        listener: &Name,
+    ) -> Result<(Status, Option<u32>), Problem> {
         if !spec.handshake {
             return Ok((Status::Active, None));
         }
         let settings = &self.context.settings.webhooks;
         let token = Uuid::new_v4().simple().to_string();
         let base = settings.callback_url.trim_end_matches('/');
-        let callback = (!base.is_empty()).then(|| format!("{base}/v1/subscriptions/{id}/consent/{token}"));
+        let path = self.path(&format!("{id}/consent/{token}"), listener);
+        let callback = (!base.is_empty()).then(|| format!("{base}{path}"));
         let mut headers = handshake::request_headers(&settings.origin, spec.rate, callback.as_deref());
         headers.extend(spec.authorization()?.map(|value| (header::AUTHORIZATION, value)));
         let sink = spec.sink(settings)?;
@@ -118,7 +143,7 @@ impl Dispatcher {
             (names::TYPE, "framegate.webhook.test"),
             (names::DATACONTENTTYPE, "application/json"),
         ];
-        let data = json!({"subscription": record.id}).to_string();
+        let data = json!({"subscription": record.id()}).to_string();
         let event = Egress {
             envelope: &Envelope::default(),
             frame: &Frame::build(FrameKind::Event, attributes, data.as_bytes(), &EVENT_LIMITS)?,
@@ -135,29 +160,20 @@ impl Dispatcher {
         })
     }
 
-    /// Starts a worker, which stops when the returned sender is dropped. With `has_resent`, it also delivers the dead
-    /// letters that are resent.
-    pub(super) fn spawn_worker(
-        &self,
-        record: Arc<Record>,
-        history: Arc<History>,
+    /// Builds a worker and its login. With `has_resent`, it also delivers the events that are resent.
+    pub(super) fn worker(
+        self: &Arc<Self>,
+        record: &Arc<Record>,
+        history: &Arc<History>,
         has_resent: bool,
-        disable: Disable,
-    ) -> Result<watch::Sender<bool>, Problem> {
+        label: &str,
+    ) -> Result<(Worker<SubscriptionHandler>, Client), Problem> {
         let spec = &record.spec;
         let http = &self.context.http;
-        let handler = SubscriptionHandler {
-            context: Arc::clone(&self.context),
-            codec: self.context.codec.with_accept(spec.accept()?),
-            record: Arc::clone(&record),
-            filters: spec.filters()?,
-            history,
-            disable,
-        };
-        let label = format!("webhook {}", record.id);
-        let owned = Arc::clone(&record);
+        let handler = SubscriptionHandler::new(Arc::clone(self), Arc::clone(record), Arc::clone(history))?;
+        let owned = Arc::clone(record);
         let vhost = http.vhost.clone();
-        let access = OwnerAccess::of(http, &record.owner, &label, move |login| {
+        let access = OwnerAccess::of(http, &record.owner, label, move |login| {
             owned.spec.check_permissions(login, &vhost).is_ok()
         });
         let mut worker = Worker::new(
@@ -169,8 +185,7 @@ impl Dispatcher {
         )
         .concurrency(spec.inflight_max)
         .limit_unsettled_bytes()
-        .owned_by(access)
-        .throttle(Throttle::new(record.rate()));
+        .owned_by(access);
         if spec.mode == Mode::Batched {
             let linger = Duration::from_millis(spec.batch_wait_ms);
             worker = worker.batching(Batching::new(spec.batch_max, WEBHOOK_BATCH_BYTES, linger, combine));
@@ -185,10 +200,7 @@ impl Dispatcher {
         // Resent dead letters are in a private topic.
         let principal = if has_resent { Principal::internal(name) } else { Principal::unrestricted(name) };
         let principal = principal.with_account(record.owner.account().unwrap_or(0));
-        let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
-        let (cancel, cancelled) = watch::channel(false);
-        task::spawn(worker.run(client, label, cancelled, http.stopping.clone()));
-        Ok(cancel)
+        Ok((worker, Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() }))
     }
 
     fn endpoint(&self, spec: &Spec) -> Result<Endpoint, Problem> {
@@ -207,214 +219,23 @@ fn combine(deliveries: &[Delivery], payloads: &[Payload]) -> Payload {
     payload::batch(deliveries.iter().map(|delivery| Egress::from_delivery(delivery, &headers)), payloads)
 }
 
-fn signature(context: &Context, record: &Record) -> Signature {
+pub(super) fn signature(context: &Context, record: &Record) -> Signature {
     Signature::Standard(record.secrets(context.http.broker_now_ms()))
 }
 
 /// Counts a blocked address and returns the message for the subscription's owner.
 fn record_error(context: &Context, error: &SendError) -> String {
-    let SendError::Refused(refused) = error else { return error.to_string() };
-    context.codec.counters.webhook_refused_addresses.add(1);
-    explain_refusal(*refused)
+    count_error(context, error);
+    explain_error(error)
 }
 
-/// Returns whether a login may read a topic by which an event matches `pattern`. It has several with AMQP's `CC`.
-pub(super) fn may_read(login: &Principal, vhost: &Name, pattern: &str, event: &Envelope) -> bool {
-    let mut topics = event.keys.iter().filter(|topic| patterns_overlap(pattern, topic));
-    topics.any(|topic| login.may(Action::KeepWebhook(topic), vhost))
+pub(super) fn count_error(context: &Context, error: &SendError) {
+    context.codec.counters.webhook_refused_addresses.add(matches!(error, SendError::Refused(_)).into());
 }
 
-struct SubscriptionHandler {
-    context: Arc<Context>,
-    codec: Arc<Codec>,
-    record: Arc<Record>,
-    filters: Filters,
-    history: Arc<History>,
-    disable: Disable,
-}
-
-impl SubscriptionHandler {
-    fn may_read(&self, delivery: &Delivery) -> bool {
-        let http = &self.context.http;
-        let pattern = &self.record.spec.config.topic;
-        self.record
-            .owner
-            .is_authorized(http, &|login| may_read(login, &http.vhost, pattern, &delivery.envelope))
-    }
-
-    fn log_attempt(&self, report: &Report<'_>) {
-        let duration_ms = u64::try_from(report.attempt.duration.as_millis()).unwrap_or(u64::MAX);
-        self.history.push(Attempt {
-            id: report.id.to_owned(),
-            events: report.deliveries.len(),
-            number: report.deliveries.first().map_or(1, |delivery| delivery.attempt),
-            at_ms: now_ms().saturating_sub(duration_ms),
-            duration_ms,
-            response: report.attempt.status.clone().map_err(|error| record_error(&self.context, &error)),
-            outcome: match report.attempt.verdict {
-                Verdict::Delivered => "delivered",
-                Verdict::Reject => "rejected",
-                Verdict::Gone => "gone",
-                _ => "retry",
-            },
-        });
-    }
-}
-
-impl Handler for SubscriptionHandler {
-    fn encode(&self, delivery: &Delivery) -> Option<Payload> {
-        let spec = &self.record.spec;
-        let codec = &self.codec;
-        payload::encode(codec, codec.delivery(delivery), spec.mode, spec.protocol_settings.header_encoding)
-            .ok()
-    }
-
-    fn signature(&self) -> Signature {
-        signature(&self.context, &self.record)
-    }
-
-    fn accepts(&self, delivery: &Delivery) -> bool {
-        let codec = &self.codec;
-        let is_match = self.filters.matches_message(codec, codec.delivery(delivery))
-            && (!self.record.spec.config.is_pattern() || self.may_read(delivery));
-        codec.counters.webhook_filtered.add(u64::from(!is_match));
-        is_match
-    }
-
-    fn filter(&self) -> Option<Arc<dyn Filter>> {
-        let vhost = self.context.http.vhost.clone();
-        let topic = self.record.topic().ok()?;
-        Some(member_filter(vhost, topic, self.filters.clone(), Arc::clone(&self.codec)))
-    }
-
-    fn is_expired(&self, delivery: &Delivery) -> bool {
-        let age_ms = self.context.http.broker_now_ms().saturating_sub(delivery.envelope.time_ms);
-        self.record.spec.retry.age_ms_max.is_some_and(|max| age_ms > max)
-    }
-
-    fn give_up(&self, reason: DeathReason) -> Outcome {
-        self.context.codec.counters.webhook_rejected.add(1);
-        Outcome::GiveUp(reason)
-    }
-
-    fn on_request(&self) {
-        self.context.codec.counters.webhook_attempts.add(1);
-    }
-
-    fn on_pause(&self, remaining: Option<Duration>) {
-        self.history.set_pause(remaining);
-    }
-
-    fn on_report(&self, report: &Report<'_>) -> ControlFlow<()> {
-        self.log_attempt(report);
-        let counters = &self.context.codec.counters;
-        counters.webhook_throttled.add(report.is_throttled.into());
-        for outcome in report.outcomes {
-            match outcome {
-                Outcome::Ack => counters.webhook_delivered.add(1),
-                Outcome::GiveUp(_) => {}
-                _ => counters.webhook_retried.add(1),
-            }
-        }
-        let disable_after_s = self.context.settings.webhooks.disable_after_s;
-        let reason = if disable_after_s > 0 && report.failing_for.as_secs() >= disable_after_s {
-            "failing"
-        } else if report.attempt.verdict == Verdict::Gone {
-            "gone"
-        } else {
-            return ControlFlow::Continue(());
-        };
-        (self.disable)(Arc::clone(&self.record), reason);
-        ControlFlow::Break(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use framegate_adaptor_api::adaptor::Adaptors;
-    use framegate_adaptor_api::session::UnfinishedBudget;
-    use framegate_adaptor_api::state::Views;
-    use framegate_adaptor_api::webhook::Secret;
-    use framegate_adaptor_api::{Authenticator, Credentials, HttpContext, LoginError, ServerState};
-    use framegate_broker::{Broker, Config, ConsumerId, Position, Seq, lost_records};
-    use framegate_storage::{Block, BlockFlags, ShardId, ShardStore};
-    use framegate_storage_memory::MemoryStore;
-    use futures_util::future::BoxFuture;
-
-    use super::*;
-
-    const DAY_MS: u64 = 86_400_000;
-
-    struct DenyAll;
-
-    impl Authenticator for DenyAll {
-        fn authenticate<'a>(
-            &'a self,
-            _: &'a Credentials,
-            _: bool,
-        ) -> BoxFuture<'a, Result<Principal, LoginError>> {
-            Box::pin(async { Err(LoginError::Refused) })
-        }
-    }
-
-    /// Starts a broker whose log ends at `time_ms`, from which broker time continues.
-    fn context_at(time_ms: u64) -> Arc<Context> {
-        let store = Arc::new(MemoryStore::new());
-        let claim = store.claim(ShardId(0), Box::new(drop)).unwrap();
-        let records = vec![lost_records(1, 3).unwrap().into()];
-        let block =
-            Block { first: claim.next, count: 1, time_ms, records, sync: true, flags: BlockFlags::default() };
-        store.append(&claim, block).unwrap();
-        store.shutdown().unwrap();
-        let vhost = Name::from_static("/");
-        let config = Config { vhosts: vec![vhost.clone()], ..Config::default() };
-        Arc::new(Context::new(&HttpContext {
-            broker: Broker::start(store, config).unwrap(),
-            authenticator: Arc::new(DenyAll),
-            adaptors: Adaptors::collect().unwrap(),
-            state: ServerState::default(),
-            budget: UnfinishedBudget::default(),
-            vhost,
-            anonymous: false,
-            settings: Arc::default(),
-            message_bytes_max: 1 << 20,
-            stopping: watch::channel(false).1,
-            listener: Arc::default(),
-            listeners: Arc::default(),
-            views: Views::default(),
-        }))
-    }
-
-    #[tokio::test]
-    async fn event_age_and_secret_rotation_ignore_a_clock_step() {
-        // The system clock has been set back by ten days.
-        let broker_ms = now_ms() + 10 * DAY_MS;
-        let secret = Secret::generate().unwrap().text();
-        let record = json!({
-            "id": "1", "version": 2, "owner": "ann", "created_ms": 0, "status": {"state": "active"},
-            "previous": {"secret": secret, "until_ms": broker_ms - DAY_MS},
-            "spec": {"config": {"topic": "t"}, "sink": "", "secret": secret, "retry": {"maxAgeMs": DAY_MS}},
-        });
-        let handler = SubscriptionHandler {
-            context: context_at(broker_ms),
-            codec: Codec::for_tests(),
-            record: Arc::new(serde_json::from_value(record).unwrap()),
-            filters: Filters::default(),
-            history: Arc::default(),
-            disable: Box::new(|_, _| {}),
-        };
-        let published_at = |time_ms| Delivery {
-            consumer: ConsumerId(1),
-            position: Position::Queue(Seq(1)),
-            token: None,
-            attempt: 1,
-            redelivered: false,
-            envelope: Envelope { time_ms, ..Envelope::default() },
-            frame: Frame::build(FrameKind::Event, [("id", "1")], b"", &EVENT_LIMITS).unwrap(),
-            origin: Origin { vhost: Name::default(), name: Name::default(), id: 0, seq: 0 },
-        };
-        assert!(!handler.is_expired(&published_at(broker_ms)));
-        assert!(handler.is_expired(&published_at(broker_ms - 2 * DAY_MS)));
-        assert!(matches!(handler.signature(), Signature::Standard(secrets) if secrets.len() == 1));
+pub(super) fn explain_error(error: &SendError) -> String {
+    match error {
+        SendError::Refused(refused) => explain_refusal(*refused),
+        error => error.to_string(),
     }
 }

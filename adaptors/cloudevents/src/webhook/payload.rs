@@ -9,7 +9,7 @@ use framegate_adaptor_api::webhook::Payload;
 use framegate_adaptor_api::{AdaptError, Egress};
 use framegate_broker::BACKLOG_TOPIC_PREFIX;
 use framegate_broker::internal::is_pattern;
-use framegate_frame::names::{ID, SOURCE};
+use framegate_frame::names::{ID, SOURCE, TYPE};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -84,8 +84,7 @@ pub(super) fn batch<'a>(events: impl IntoIterator<Item = Egress<'a>>, payloads: 
 fn webhook_id<'a>(events: impl IntoIterator<Item = Egress<'a>>) -> String {
     let mut hash = Sha256::new();
     for event in events {
-        let mut identity = Identity::default();
-        visit(event, None, &mut identity);
+        let identity = Identity::of(event);
         // A broadcast may give several topics of a pattern the same event, and the receiver needs each copy.
         let origin = &event.origin.name;
         let topic =
@@ -98,10 +97,20 @@ fn webhook_id<'a>(events: impl IntoIterator<Item = Egress<'a>>) -> String {
     format!("msg_{}", HEXLOWER.encode(&hash.finalize()[..16]))
 }
 
+/// The attributes by which a receiver knows an event, including those that the server has derived.
 #[derive(Default)]
-struct Identity {
-    id: String,
+pub(super) struct Identity {
+    pub(super) id: String,
     source: String,
+    pub(super) kind: String,
+}
+
+impl Identity {
+    pub(super) fn of(event: Egress<'_>) -> Self {
+        let mut identity = Self::default();
+        visit(event, None, &mut identity);
+        identity
+    }
 }
 
 impl AttributeVisitor for Identity {
@@ -109,6 +118,7 @@ impl AttributeVisitor for Identity {
         match name {
             ID => value.clone_into(&mut self.id),
             SOURCE => value.clone_into(&mut self.source),
+            TYPE => value.clone_into(&mut self.kind),
             _ => {}
         }
     }

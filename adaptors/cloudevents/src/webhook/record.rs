@@ -7,10 +7,12 @@ use framegate_broker::internal::DeadLetterStore;
 use framegate_broker::{BrokerError, Distribution, GroupSpec, GroupStart, Name, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use super::spec::{ClientErrors, Credential, Spec};
 use crate::event::format_time;
-use crate::limits::WEBHOOK_ROTATION;
+use crate::limits::{WEBHOOK_ID_BYTES_MAX, WEBHOOK_ROTATION};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
@@ -47,10 +49,32 @@ impl Status {
 
 const GROUP_PREFIX: &str = "webhook-";
 
-pub(crate) fn is_webhook_group(group: &str) -> bool {
-    group
-        .strip_prefix(GROUP_PREFIX)
-        .is_some_and(|id| uuid::Uuid::try_parse(id).is_ok_and(|id| id.get_version_num() == 7))
+/// The ids that a caller may choose. They become part of the names of topics, in which a dot would start a new word.
+pub(crate) const ID_PATTERN: &str = "^[A-Za-z0-9_-]+$";
+
+pub(super) fn is_valid_id(id: &str) -> bool {
+    (1..=WEBHOOK_ID_BYTES_MAX).contains(&id.len())
+        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+}
+
+/// Returns the key of a new record.
+pub(super) fn new_key(chosen_id: Option<&str>) -> String {
+    let uuid = Uuid::now_v7();
+    chosen_id.map_or_else(|| uuid.to_string(), |id| format!("{uuid}-{id}"))
+}
+
+/// Returns the id by which users know the subscription with this key.
+pub(super) fn id_of(key: &str) -> &str {
+    key.get(Hyphenated::LENGTH + 1..).unwrap_or(key)
+}
+
+/// Returns the id of the subscription that a consumer group belongs to.
+pub(crate) fn webhook_of_group(group: &str) -> Option<&str> {
+    let key = group.strip_prefix(GROUP_PREFIX)?;
+    let (uuid, rest) = key.split_at_checked(Hyphenated::LENGTH)?;
+    let is_key = Uuid::try_parse(uuid).is_ok_and(|uuid| uuid.get_version_num() == 7)
+        && (rest.is_empty() || rest.strip_prefix('-').is_some_and(is_valid_id));
+    is_key.then(|| id_of(key))
 }
 
 /// A rotated secret that still signs requests.
@@ -63,7 +87,10 @@ pub(crate) struct PreviousSecret {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    pub(crate) id: String,
+    /// A version 7 UUID, followed by a hyphen and the id if the caller chose one. A subscription therefore shares no
+    /// group with a deleted one of the same id, and keys sort by age.
+    #[serde(rename = "id")]
+    pub(crate) key: String,
     /// Incremented by every change, to detect concurrent updates.
     pub(crate) version: u64,
     #[serde(flatten, serialize_with = "Owner::serialize_as_owner")]
@@ -93,11 +120,15 @@ impl store::Record for Record {
     const LEGACY_QUEUE: Option<&'static str> = Some(LEGACY_QUEUE);
 
     fn key(&self) -> String {
-        self.id.clone()
+        self.key.clone()
     }
 }
 
 impl Record {
+    pub(crate) fn id(&self) -> &str {
+        id_of(&self.key)
+    }
+
     /// Converts a stored record to the current format. Format 0 does not tell a choice from its default, `reject`.
     pub(crate) fn upgraded(mut self) -> Self {
         if self.format == 0 {
@@ -141,7 +172,7 @@ impl Record {
     }
 
     pub(crate) fn group_name(&self) -> Result<Name, BrokerError> {
-        Name::declared(&format!("{GROUP_PREFIX}{}", self.id))
+        Name::declared(&format!("{GROUP_PREFIX}{}", self.key))
     }
 
     /// Returns the consumer group that tracks the deliveries of resent dead letters.
@@ -178,7 +209,7 @@ impl Record {
         }
         let secrets = self.secrets(now_ms);
         let mut object = serde_json::Map::new();
-        object.insert("id".to_owned(), self.id.as_str().into());
+        object.insert("id".to_owned(), self.id().into());
         object.insert("status".to_owned(), self.status.name().into());
         if let Status::Disabled { reason, at_ms } = &self.status {
             object.insert("reason".to_owned(), reason.as_str().into());
@@ -212,7 +243,7 @@ mod tests {
         let spec = json!({"config": {"topic": "t"}, "sink": "https://a.example/", "secret": OLD,
             "sinkcredential": {"credentialtype": "ACCESSTOKEN", "accesstoken": "hidden"}});
         Record {
-            id: "7".to_owned(),
+            key: "7".to_owned(),
             version: 1,
             owner: Owner::named("ann", Some(7)),
             created_ms: 0,
@@ -245,6 +276,18 @@ mod tests {
         assert_eq!(serde_json::to_value(load(&stored)).unwrap(), stored);
         stored.as_object_mut().unwrap().shift_remove("format");
         assert_eq!(load(&stored).spec.retry.client_errors, ClientErrors::Retry);
+    }
+
+    #[test]
+    fn stored_record_keeps_its_chosen_id_and_attempt_topic() {
+        let text = include_str!("../../../../tests/compat/formats/webhook-with-id.json");
+        let record: Record = serde_json::from_str(text).unwrap();
+        assert_eq!((record.id(), record.spec.attempt_topic.as_deref()), ("acme-orders", Some("attempts")));
+        assert_eq!(webhook_of_group(&record.group_name().unwrap()), Some("acme-orders"));
+        assert_eq!(json!(record), serde_json::from_str::<Value>(text).unwrap());
+        for group in ["webhook-acme", "webhook-", &format!("webhook-{}-a", Uuid::new_v4())] {
+            assert_eq!(webhook_of_group(group), None, "{group}");
+        }
     }
 
     #[test]

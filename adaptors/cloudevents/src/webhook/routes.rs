@@ -14,81 +14,98 @@ use framegate_adaptor_api::{Client, Warnings};
 use framegate_broker::{FeedEvent, Name};
 use serde_json::{Value, json};
 use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
-use super::delivery::may_read;
-use super::record::{FORMAT, Record, Status};
-use super::service::{Change, Webhooks, not_found};
+use super::handler::may_read;
+use super::record::{FORMAT, Record, Status, id_of, is_valid_id, new_key};
+use super::service::{Change, Webhooks, exists, not_found};
 use super::spec::Spec;
 use super::table::{Action, RESOURCES};
+use super::vhosts::Vhosts;
 use super::{handshake, merge};
 use crate::event::{Location, format_time};
 use crate::http::history::HistoryRequest;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::resource::Resource;
-use crate::http::response::{json_response, typed_response};
+use crate::http::response::{json_response, typed_response, with_loss_notice};
 use crate::http::{Context, access};
-use crate::limits::WEBHOOK_BYTES_MAX;
-use crate::source::group::{START_POSITIONS, parse_start};
+use crate::limits::{WEBHOOK_BYTES_MAX, WEBHOOK_ID_BYTES_MAX, WEBHOOK_PAGE_MAX};
 
-/// Builds the routes and starts the vhost's webhook service.
+/// Builds the routes, and starts the webhooks of the shard's vhosts.
 pub(crate) fn router(context: Arc<Context>) -> Router {
-    let webhooks = context.http.per_vhost(|| Webhooks::start(Arc::clone(&context)));
+    let vhosts = Vhosts::with_listener(&context);
     Router::new()
         .route("/v1/subscriptions", any(serve))
         .route("/v1/subscriptions/{*rest}", any(serve))
-        .with_state(Routes { context, webhooks })
+        .with_state((context, vhosts))
 }
 
-async fn serve(State(routes): State<Routes>, request: Request) -> Response {
-    routes.dispatch(request).await.unwrap_or_else(|problem| problem.response())
+async fn serve(State((context, vhosts)): State<(Arc<Context>, Arc<Vhosts>)>, request: Request) -> Response {
+    dispatch(context, &vhosts, request).await.unwrap_or_else(|problem| problem.response())
 }
 
-#[derive(Clone)]
+/// Logs a request in, and passes it to the webhooks of its vhost.
+async fn dispatch(context: Arc<Context>, vhosts: &Vhosts, request: Request) -> Result<Response, Problem> {
+    let (head, body) = request.into_parts();
+    let Some((resource, params)) = Resource::find(RESOURCES, head.uri.path().trim_end_matches('/')) else {
+        return Err(Problem::new(404, "not_found", format!("no route for {}", head.uri.path())));
+    };
+    if head.method == Method::OPTIONS {
+        return Ok(resource.options(&head.headers));
+    }
+    let Some((action, route)) = resource.action(&head.method) else { return Ok(resource.not_allowed()) };
+    let query = Query::parse(head.uri.query());
+    let vhost = query.vhost()?.unwrap_or_else(|| context.http.vhost.clone());
+    // The token in the callback URL authenticates the receiver.
+    let mut client = None;
+    if action != Action::Consent {
+        let login =
+            access::log_in(&context, &head.headers, &head.extensions, &query, query.get("vhost"), false)
+                .await?;
+        client.insert(Client { vhost: vhost.clone(), ..login }).check_vhost()?;
+    }
+    route.check_query(&query)?;
+    let body = route.read_body(&context, &head.headers, body, WEBHOOK_BYTES_MAX).await?;
+    let webhooks = vhosts.service(&vhost).ok_or_else(not_found)?;
+    webhooks.wait_until_loaded().await?;
+    let listener = context.http.vhost.clone();
+    let routes = Routes { context: Arc::clone(&webhooks.dispatcher().context), listener, webhooks };
+    match (client, params.as_slice()) {
+        (Some(client), _) => {
+            routes.run(client, action, params.first().copied().unwrap_or_default(), &query, &body).await
+        }
+        (None, [id, token]) => routes.consent(id, token, &head.headers).await,
+        (None, _) => Err(not_found()),
+    }
+}
+
+/// The routes of one vhost.
 struct Routes {
     context: Arc<Context>,
+    /// The vhost that a request to this listener need not name.
+    listener: Name,
     webhooks: Arc<Webhooks>,
 }
 
 impl Routes {
-    async fn dispatch(&self, request: Request) -> Result<Response, Problem> {
-        let http = &self.context.http;
-        let (head, request_body) = request.into_parts();
-        let Some((resource, params)) = Resource::find(RESOURCES, head.uri.path().trim_end_matches('/'))
-        else {
-            return Err(Problem::new(404, "not_found", format!("no route for {}", head.uri.path())));
-        };
-        if head.method == Method::OPTIONS {
-            return Ok(resource.options(&head.headers));
-        }
-        let query = Query::parse(head.uri.query());
-        if let Some(vhost) = query.get("vhost").filter(|vhost| *vhost != http.vhost.as_str()) {
-            let detail = format!("{vhost:?} is not supported: subscriptions use the listener's vhost");
-            return Err(Problem::at(Location::Query("vhost"), &detail));
-        }
-        let Some((action, route)) = resource.action(&head.method) else { return Ok(resource.not_allowed()) };
-        self.webhooks.wait_until_loaded().await?;
-        let read_body = async || {
-            route.check_query(&query)?;
-            route.read_body(&self.context, &head.headers, request_body, WEBHOOK_BYTES_MAX).await
-        };
-        // The token in the callback URL authenticates the receiver.
-        if let (Action::Consent, [id, token]) = (action, params.as_slice()) {
-            read_body().await?;
-            return self.consent(id, token, &head.headers).await;
-        }
-        let client =
-            access::log_in(&self.context, &head.headers, &head.extensions, &query, None, false).await?;
-        client.check_vhost()?;
-        let bytes = read_body().await?;
+    async fn run(
+        &self,
+        client: Client,
+        action: Action,
+        id: &str,
+        query: &Query,
+        body: &[u8],
+    ) -> Result<Response, Problem> {
         let json = match action {
-            Action::Create | Action::Replace | Action::Patch => framegate_broker::json::parse(&bytes)
-                .map_err(|error| {
+            Action::Create | Action::Replace | Action::Patch => {
+                framegate_broker::json::parse(body).map_err(|error| {
                     Problem::new(400, "bad_request", format!("the body is not JSON: {error}"))
-                })?,
+                })?
+            }
             _ => Value::Null,
         };
-        let record = || self.find(&client, params.first().copied().unwrap_or_default());
+        let record = || self.find(&client, id);
         // An owner who has lost a permission may only read and delete the subscription.
         if matches!(
             action,
@@ -97,6 +114,8 @@ impl Routes {
                 | Action::Pause
                 | Action::Enable
                 | Action::Replay
+                | Action::Retry
+                | Action::Resend
                 | Action::ListDeadLetters
                 | Action::ResendDeadLetters
         ) && !client.principal.has_tag("administrator")
@@ -104,30 +123,37 @@ impl Routes {
             record()?.spec.check_permissions(&client.principal, &client.vhost)?;
         }
         let body = match action {
-            Action::List => self.list(&client, &query)?,
+            Action::List => self.list(&client, query)?,
             Action::Create => return self.create(&client, json).await,
             Action::Get => self.view(&*record()?, None),
             Action::Replace => self.replace(&client, &*record()?, json).await?,
             Action::Patch => self.patch(&client, &*record()?, json).await?,
             Action::Delete => {
-                self.webhooks.apply(Change::Delete(record()?.id.clone())).await?;
+                self.webhooks.apply(Change::Delete(record()?.id().to_owned())).await?;
                 return Ok(StatusCode::NO_CONTENT.into_response());
             }
-            Action::Deliveries => json!({"deliveries": self.webhooks.history(&record()?.id).json()}),
+            Action::Deliveries => json!({"deliveries": self.webhooks.history(record()?.id()).json()}),
             Action::Test => self.test(&*record()?).await?,
             Action::Pause => self.pause(&*record()?).await?,
             Action::Enable => self.enable(&client, &*record()?).await?,
-            Action::Replay => return self.replay(&*record()?, &query).await,
-            Action::ListDeadLetters => return self.list_dead_letters(&client, &*record()?, &query).await,
+            Action::Replay => {
+                let is_lost = self.webhooks.replay(&*record()?, query).await?;
+                return Ok(with_loss_notice(StatusCode::ACCEPTED.into_response(), is_lost));
+            }
+            Action::Retry => return Ok(accepted("retried", self.webhooks.retry_now(&*record()?).await?)),
+            Action::Resend => {
+                self.webhooks.resend_event(&*record()?, query).await?;
+                return Ok(accepted("resent", 1));
+            }
+            Action::ListDeadLetters => return self.list_dead_letters(&client, &*record()?, query).await,
             Action::ResendDeadLetters => {
-                let resent = self.webhooks.resend(&*record()?).await?;
-                return Ok(json_response(StatusCode::ACCEPTED, &json!({"resent": resent})));
+                return Ok(accepted("resent", self.webhooks.resend_dead_letters(&*record()?).await?));
             }
             Action::DiscardDeadLetters => {
                 let record = record()?;
                 let removed = self.webhooks.dead_letters(&record)?.discard().await?;
                 let user = client.principal.name().as_str();
-                tracing::info!(user, webhook = record.id, removed, "dead letters discarded");
+                tracing::info!(user, webhook = record.id(), removed, "dead letters discarded");
                 json!({"removed": removed})
             }
             Action::Consent => return Err(not_found()),
@@ -159,12 +185,12 @@ impl Routes {
             let time = format_time(at_ms);
             let warning = format!(
                 "this webhook's JWT {verb} at {time}, after which it pauses unless its owner keeps logging in; \
-                 POST to /v1/subscriptions/{}/enable with a newer token, or create it with a long-lived token",
-                record.id
+                 POST to {} with a newer token, or create it with a long-lived token",
+                self.path(&format!("{}/enable", record.id()))
             );
             view["warnings"] = json!([warning]);
         }
-        let history = self.webhooks.history(&record.id);
+        let history = self.webhooks.history(record.id());
         if let Some(error) = history.last_error() {
             view["lastError"] = error.into();
         }
@@ -176,16 +202,35 @@ impl Routes {
 
     fn list(&self, client: &Client, query: &Query) -> Result<Value, Problem> {
         let topic = query.get("topic").map(Name::declared).transpose()?;
-        let views: Vec<Value> = self
-            .webhooks
-            .list()
-            .iter()
-            .filter(|record| record.owner.may_manage(&client.principal))
-            .filter(|record| check_partial_rights(client, record).is_ok())
-            .filter(|record| topic.as_deref().is_none_or(|topic| record.spec.config.topic == topic))
-            .map(|record| self.view(record, None))
-            .collect();
-        Ok(json!({"subscriptions": views}))
+        let limit =
+            query.number("limit", 1, WEBHOOK_PAGE_MAX.into())?.unwrap_or(WEBHOOK_PAGE_MAX.into()) as usize;
+        let after = query.get("after");
+        if after.is_some_and(|key| {
+            key.get(..Hyphenated::LENGTH).is_none_or(|uuid| Uuid::try_parse(uuid).is_err())
+        }) {
+            return Err(query.invalid("after", "the member next of the previous page"));
+        }
+        let records = self.webhooks.list(|record| {
+            topic.as_deref().is_none_or(|topic| record.spec.config.topic == topic)
+                && after.is_none_or(|key| *record.key > *key)
+                && record.owner.may_manage(&client.principal)
+        });
+        let mut records = records.iter().filter(|record| check_partial_rights(client, record).is_ok());
+        let page: Vec<_> = records.by_ref().take(limit).collect();
+        let mut body =
+            json!({"subscriptions": Value::from_iter(page.iter().map(|record| self.view(record, None)))});
+        if let Some(last) = page.last().filter(|_| records.next().is_some()) {
+            body["next"] = last.key.as_str().into();
+        }
+        Ok(body)
+    }
+
+    fn path(&self, rest: &str) -> String {
+        self.webhooks.dispatcher().path(rest, &self.listener)
+    }
+
+    async fn handshake(&self, id: &str, spec: &Spec) -> Result<(Status, Option<u32>), Problem> {
+        self.webhooks.dispatcher().handshake(id, spec, &self.listener).await
     }
 
     /// Reads a definition. `old` is the one that it replaces.
@@ -195,9 +240,13 @@ impl Routes {
         Ok(spec)
     }
 
-    async fn create(&self, client: &Client, json: Value) -> Result<Response, Problem> {
+    async fn create(&self, client: &Client, mut json: Value) -> Result<Response, Problem> {
+        let key = new_key(take_id(&mut json)?.as_deref());
         let mut spec = self.read_spec(json, None)?;
         let warnings = check_creator(client, &spec)?;
+        if let Ok(existing) = self.webhooks.get(id_of(&key)) {
+            return self.repeat_creation(client, &existing, spec);
+        }
         let mut generated = None;
         if spec.secret.is_none() {
             let secret = Secret::generate()
@@ -205,15 +254,14 @@ impl Routes {
             spec.secret = Some(secret.text());
             generated = Some(secret);
         }
-        let id = Uuid::now_v7().to_string();
-        let (status, allowed_rate) = self.webhooks.dispatcher().handshake(&id, &spec).await?;
+        let (status, allowed_rate) = self.handshake(id_of(&key), &spec).await?;
         if !spec.config.is_pattern() {
             let topic = Name::topic(&spec.config.topic)?;
             client.broker.ensure_topic(&client.principal, &client.vhost, &topic).await?;
         }
         let owner = Owner::new(&client.principal);
         let record = Record {
-            id,
+            key,
             version: 1,
             owner,
             created_ms: now_ms(),
@@ -232,11 +280,24 @@ impl Routes {
             }
         }
         let mut response = json_response(StatusCode::CREATED, &view);
-        if let Ok(location) = HeaderValue::try_from(format!("/v1/subscriptions/{}", record.id)) {
+        if let Ok(location) = HeaderValue::try_from(self.path(record.id())) {
             response.headers_mut().insert(header::LOCATION, location);
         }
-        self.webhooks.apply(Change::Create(record, client.principal.clone())).await?;
-        Ok(response)
+        let is_lost = self.webhooks.apply(Change::Create(record, client.principal.clone())).await?;
+        Ok(with_loss_notice(response, is_lost))
+    }
+
+    /// Answers a creation whose id exists. A caller that has lost the first response needs the generated secret, but
+    /// gets it only until the subscription changes.
+    fn repeat_creation(&self, client: &Client, existing: &Record, spec: Spec) -> Result<Response, Problem> {
+        let is_generated = spec.secret.is_none();
+        let secret = spec.secret.clone().or_else(|| existing.spec.secret.clone());
+        if !existing.owner.is(&client.principal) || existing.spec != (Spec { secret, ..spec }) {
+            return Err(exists(existing.id()));
+        }
+        let secrets = existing.secrets(self.context.http.broker_now_ms());
+        let revealed = secrets.first().filter(|_| is_generated && existing.version == 1);
+        Ok(json_response(StatusCode::OK, &self.view(existing, revealed)))
     }
 
     async fn patch(&self, client: &Client, record: &Record, patch: Value) -> Result<Value, Problem> {
@@ -269,7 +330,7 @@ impl Routes {
         let mut updated = record.with_spec(new, self.context.http.broker_now_ms());
         updated.owner.renew(&client.principal);
         if needs_handshake {
-            let (status, rate) = self.webhooks.dispatcher().handshake(&record.id, &updated.spec).await?;
+            let (status, rate) = self.handshake(record.id(), &updated.spec).await?;
             updated.allowed_rate = rate;
             if matches!(status, Status::Pending { .. }) || matches!(record.status, Status::Pending { .. }) {
                 updated.status = status;
@@ -299,8 +360,7 @@ impl Routes {
             return Err(Problem::new(403, "forbidden", detail));
         }
         if matches!(record.status, Status::Disabled { .. } | Status::Pending { .. }) {
-            (updated.status, updated.allowed_rate) =
-                self.webhooks.dispatcher().handshake(&record.id, &record.spec).await?;
+            (updated.status, updated.allowed_rate) = self.handshake(record.id(), &record.spec).await?;
         }
         self.update(updated).await
     }
@@ -322,18 +382,6 @@ impl Routes {
         self.webhooks.dispatcher().send_test(record).await
     }
 
-    async fn replay(&self, record: &Record, query: &Query) -> Result<Response, Problem> {
-        let Some(from) = query.get("from") else {
-            return Err(Problem::at(
-                Location::Query("from"),
-                &format!("is required: expected {START_POSITIONS}"),
-            ));
-        };
-        let from = parse_start(from).ok_or_else(|| query.invalid("from", START_POSITIONS))?;
-        self.webhooks.replay(record, from).await?;
-        Ok(StatusCode::ACCEPTED.into_response())
-    }
-
     async fn list_dead_letters(
         &self,
         client: &Client,
@@ -350,7 +398,7 @@ impl Routes {
         };
         let dead_letters = self.webhooks.dead_letters(record)?;
         let page =
-            super::dead_letters::read(&dead_letters, &record.id, (page.from, page.max), &codec, is_visible)
+            super::dead_letters::read(&dead_letters, record.id(), (page.from, page.max), &codec, is_visible)
                 .await?;
         let body =
             serde_json::to_vec(&page).map_err(|error| Problem::new(500, "internal", error.to_string()))?;
@@ -361,6 +409,25 @@ impl Routes {
     async fn update(&self, record: Record) -> Result<Value, Problem> {
         self.webhooks.apply(Change::Update(record.clone())).await?;
         Ok(self.view(&record, None))
+    }
+}
+
+fn accepted(member: &str, count: u64) -> Response {
+    json_response(StatusCode::ACCEPTED, &json!({member: count}))
+}
+
+/// Removes the id that the caller has chosen from the definition of a new subscription.
+fn take_id(json: &mut Value) -> Result<Option<String>, Problem> {
+    match json.as_object_mut().and_then(|members| members.shift_remove("id")) {
+        None => Ok(None),
+        Some(Value::String(id)) if is_valid_id(&id) => Ok(Some(id)),
+        Some(other) => {
+            let detail = format!(
+                "has invalid value {:.140}: expected 1 to {WEBHOOK_ID_BYTES_MAX} letters, digits, hyphens and underscores",
+                other.to_string()
+            );
+            Err(Problem::at(Location::Pointer("/id".to_owned()), &detail))
+        }
     }
 }
 

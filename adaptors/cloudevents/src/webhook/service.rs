@@ -1,30 +1,37 @@
 //! The webhook subscriptions of one vhost. A change is stored before it takes effect.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
 
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::internal::{Cleanup, OwnedObjects, OwnedServices, task};
 use framegate_adaptor_api::state::StatusLists;
 use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::util::now_ms;
-use framegate_adaptor_api::webhook::WebhookStatus;
+use framegate_adaptor_api::webhook::{WebhookStatus, owners_changed};
 use framegate_broker::internal::{DeadLetterStore, DeadLetters};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
+use framegate_broker::{Broker, BrokerError, Define, Name, Principal, Reply, Request};
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 
+use super::attempts::disabled_event;
 use super::dead_letters::{Counts, count_all};
 use super::delivery::Dispatcher;
 use super::history::History;
-use super::record::{Record, Status, is_webhook_group};
+use super::record::{Record, Status, webhook_of_group};
+use super::sender::{Sender, Stop, wake, warn_not_started};
 use crate::adaptor::NAME;
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::limits::{WEBHOOK_LOAD_RETRY_DELAY, WEBHOOK_STORE_TIMEOUT};
+
+/// The pause between two checks of all owners, for each subscription. It keeps their share of the CPU constant.
+const OWNER_CHECK_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) enum Change {
     /// Counts against the limit of the login.
@@ -37,16 +44,15 @@ pub(super) enum Change {
 struct Entry {
     record: Arc<Record>,
     history: Arc<History>,
-    /// Whether a dead letter has been resent. The topic for those exists only from then on.
     has_resent: bool,
-    /// Dropping this stops the worker once its requests in flight have completed.
-    _worker: Option<watch::Sender<bool>>,
+    _sender: Option<Stop>,
 }
 
 pub(super) struct Webhooks {
     context: Arc<Context>,
     store: RecordStore<Record>,
-    dispatcher: Dispatcher,
+    dispatcher: Arc<Dispatcher>,
+    /// By id.
     entries: Mutex<HashMap<String, Entry>>,
     /// Serializes changes. Unlike `entries`, it is held while waiting for storage.
     write_lock: Arc<tokio::sync::Mutex<()>>,
@@ -55,14 +61,22 @@ pub(super) struct Webhooks {
 
 impl Webhooks {
     /// Creates the service and loads its subscriptions in the background.
-    pub(super) fn start(context: Arc<Context>) -> Arc<Self> {
-        let service = Arc::new(Self {
-            store: RecordStore::new(&context.http.broker, &context.http.vhost),
-            dispatcher: Dispatcher::new(Arc::clone(&context)),
-            context,
-            entries: Mutex::default(),
-            write_lock: Arc::default(),
-            is_loaded: watch::Sender::new(false),
+    pub(super) fn start(context: Arc<Context>, generation: u64) -> Arc<Self> {
+        let service = Arc::new_cyclic(|service: &Weak<Self>| {
+            let service = service.clone();
+            let disable = Box::new(move |record, reason| {
+                if let Some(service) = service.upgrade() {
+                    task::spawn(service.disable(record, reason));
+                }
+            });
+            Self {
+                store: RecordStore::new(&context.http.broker, &context.http.vhost),
+                dispatcher: Arc::new(Dispatcher::new(Arc::clone(&context), generation, disable)),
+                context,
+                entries: Mutex::default(),
+                write_lock: Arc::default(),
+                is_loaded: watch::Sender::new(false),
+            }
         });
         task::spawn(Arc::clone(&service).load());
         let weak = Arc::downgrade(&service);
@@ -74,7 +88,7 @@ impl Webhooks {
                     return Vec::new();
                 };
                 let stores = count_all(&service.client()).await.ok();
-                service.list().iter().map(|record| service.status(record, stores.as_ref())).collect()
+                service.list(|_| true).iter().map(|record| service.status(record, stores.as_ref())).collect()
             }
         });
         OwnedServices::register(http, &service);
@@ -85,7 +99,7 @@ impl Webhooks {
     fn status(&self, record: &Record, stores: Option<&HashMap<Name, Counts>>) -> Value {
         let is_suspended = record.status == Status::Active && !self.is_authorized(record);
         let state = if is_suspended { "suspended" } else { record.status.name() };
-        let mut status = WebhookStatus::new(NAME, &record.id, &record.spec.sink, state);
+        let mut status = WebhookStatus::new(NAME, record.id(), &record.spec.sink, state);
         status.owner = Some(record.owner.name().to_owned());
         status.account = record.owner.account();
         status.source = Some(record.spec.config.topic.clone());
@@ -96,8 +110,9 @@ impl Webhooks {
             status.pending = counts.resent;
             status.dead_letters = Some(counts.dead);
             status.dead_letters_evicted = Some(counts.evicted);
+            status.next_retry_ms = counts.next_retry_ms.filter(|_| state == "active");
         }
-        let history = self.history(&record.id);
+        let history = self.history(record.id());
         status.delivered = Some(history.delivered());
         status.error = history.last_error();
         status.next_attempt_ms = history.next_attempt_ms().filter(|_| state == "active");
@@ -127,17 +142,35 @@ impl Webhooks {
                     counts.is_some_and(|counts| counts.resent.is_some()),
                 );
             } else if let Err(problem) = self.finish_delete(&record).await {
-                tracing::warn!(webhook = record.id, error = problem.detail, "failed to delete webhook");
+                tracing::warn!(webhook = record.id(), error = problem.detail, "failed to delete webhook");
             }
         }
         // A node of 0.1.4 deletes a subscription without its dead letters.
-        stores.retain(|group, _| is_webhook_group(group));
+        stores.retain(|group, counts| counts.has_store && webhook_of_group(group).is_some());
         for group in stores.keys() {
             if let Err(error) = self.delete_dead_letters(group).await {
                 tracing::warn!(%group, %error, "failed to delete the dead letters of a deleted webhook");
             }
         }
         self.is_loaded.send_replace(true);
+        task::spawn(Self::follow_owners(Arc::downgrade(&self), self.context.http.authenticator.changes()));
+    }
+
+    /// Wakes the senders whose owners have lost access, so that their workers log the suspension before an event waits.
+    async fn follow_owners(service: Weak<Self>, mut changes: Option<watch::Receiver<()>>) {
+        while let Some(service) = service.upgrade() {
+            let records: Vec<_> = service.entries().values().map(|entry| Arc::clone(&entry.record)).collect();
+            let pause = OWNER_CHECK_PAUSE * u32::try_from(records.len()).unwrap_or(u32::MAX);
+            for record in records {
+                if record.status == Status::Active && !service.is_authorized(&record) {
+                    wake(&service.context.http, &record);
+                }
+                consume_budget().await;
+            }
+            drop(service);
+            sleep(pause).await;
+            owners_changed(&mut changes).await;
+        }
     }
 
     pub(super) async fn wait_until_loaded(&self) -> Result<(), Problem> {
@@ -160,10 +193,13 @@ impl Webhooks {
         self.entries().get(id).map(|entry| Arc::clone(&entry.history)).unwrap_or_default()
     }
 
-    /// Returns all subscriptions, oldest first.
-    pub(super) fn list(&self) -> Vec<Arc<Record>> {
-        let mut records: Vec<_> = self.entries().values().map(|entry| Arc::clone(&entry.record)).collect();
-        records.sort_by(|a, b| (a.created_ms, &a.id).cmp(&(b.created_ms, &b.id)));
+    /// Returns the selected subscriptions, oldest first.
+    pub(super) fn list(&self, is_selected: impl Fn(&Record) -> bool) -> Vec<Arc<Record>> {
+        let entries = self.entries();
+        let records = entries.values().map(|entry| &entry.record);
+        let mut records: Vec<_> = records.filter(|record| is_selected(record)).cloned().collect();
+        drop(entries);
+        records.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         records
     }
 
@@ -173,10 +209,11 @@ impl Webhooks {
         record.owner.is_authorized(http, &|login| record.spec.check_permissions(login, &http.vhost).is_ok())
     }
 
-    /// Applies a change and waits until it is durable.
+    /// Applies a change and waits until it is durable. Returns whether events from the start of a new subscription on
+    /// may be missing.
     ///
     /// The change runs in its own task, so that a client that disconnects cannot leave it half done.
-    pub(super) async fn apply(self: &Arc<Self>, change: Change) -> Result<(), Problem> {
+    pub(super) async fn apply(self: &Arc<Self>, change: Change) -> Result<bool, Problem> {
         let service = Arc::clone(self);
         let commit = async {
             let guard = Arc::clone(&self.write_lock).lock_owned().await;
@@ -184,19 +221,13 @@ impl Webhooks {
                 let _guard = guard;
                 match change {
                     Change::Create(record, login) => service.create(record, &login).await,
-                    Change::Update(record) => service.update(record).await,
-                    Change::Delete(id) => service.delete(&id).await,
+                    Change::Update(record) => service.update(record).await.map(|()| false),
+                    Change::Delete(id) => service.delete(&id).await.map(|()| false),
                 }
             });
             task.await.map_err(|_| unavailable())?
         };
         timeout(WEBHOOK_STORE_TIMEOUT, commit).await.map_err(|_| unavailable())?
-    }
-
-    /// Sends the events from a position in the topic on again. Earlier events that are still owed stay so.
-    pub(super) async fn replay(&self, record: &Record, from: GroupStart) -> Result<(), Problem> {
-        let group = record.group(from)?;
-        Ok(self.define(Define::ReplayGroup { topic: group.topic, group: group.name, from }).await?)
     }
 
     pub(super) fn dead_letters(&self, record: &Record) -> Result<DeadLetters, BrokerError> {
@@ -210,59 +241,72 @@ impl Webhooks {
         ))
     }
 
-    /// Makes a subscription's dead letters pending again, and returns their number.
-    pub(super) async fn resend(self: &Arc<Self>, record: &Record) -> Result<u64, Problem> {
-        if let Status::Disabled { .. } = record.status {
-            let detail = "the subscription is disabled; enable it before you resend its dead letters";
-            return Err(Problem::new(409, "disabled", detail));
+    /// Creates the topic for a subscription's resent events, and lets its sender read it.
+    pub(super) async fn prepare_resend(&self, record: &Record) -> Result<(), Problem> {
+        // Otherwise a deletion could leave the topic behind.
+        let _guard =
+            timeout(WEBHOOK_STORE_TIMEOUT, self.write_lock.lock()).await.map_err(|_| unavailable())?;
+        let current = self.get(record.id()).ok().filter(|current| current.key == record.key);
+        let current = current.ok_or_else(not_found)?;
+        self.define(Define::Group(current.resent_group()?)).await?;
+        if let Some(entry) = self.entries().get_mut(record.id()).filter(|entry| !entry.has_resent) {
+            *entry = self.new_entry(current, Arc::clone(&entry.history), true);
         }
-        let dead_letters = self.dead_letters(record)?;
-        let total = dead_letters.count().await?;
-        if total == 0 {
-            return Ok(0);
-        }
-        self.define(Define::Group(record.resent_group()?)).await?;
-        self.consume_resent(&record.id);
-        // In its own task, the move is completed even if the client disconnects.
-        let resend = task::run(async move { dead_letters.resend(total).await });
-        Ok(resend.await.map_err(|_| unavailable())??)
-    }
-
-    /// Replaces a subscription's worker, unless it consumes the resent events already.
-    fn consume_resent(self: &Arc<Self>, id: &str) {
-        if let Some(entry) = self.entries().get_mut(id).filter(|entry| !entry.has_resent) {
-            *entry = self.new_entry(Arc::clone(&entry.record), Arc::clone(&entry.history), true);
-        }
-    }
-
-    async fn create(self: &Arc<Self>, record: Record, login: &Principal) -> Result<(), Problem> {
-        let owned = self.entries().values().filter(|entry| entry.record.owner.is(login)).count();
-        self.context.http.broker.admit_webhook(login, owned)?;
-        let max = self.context.settings.webhooks.subscriptions_max;
-        if self.entries().len() >= max {
-            return Err(Problem::new(429, "limit", format!("limit of {max} webhook subscriptions reached")));
-        }
-        if let Err(problem) = self.store_new(&record).await {
-            // Ignore a failure of the cleanup, and report the original error.
-            let _ = self.finish_delete(&record).await;
-            return Err(problem);
-        }
-        self.install(Arc::new(record), false);
         Ok(())
     }
 
+    /// Ends the pause of a sender whose receiver was unavailable.
+    pub(super) fn end_pause(&self, id: &str) {
+        let mut entries = self.entries();
+        if let Some(entry) = entries.get_mut(id).filter(|entry| entry.history.next_attempt_ms().is_some()) {
+            *entry = self.new_entry(Arc::clone(&entry.record), Arc::clone(&entry.history), entry.has_resent);
+        }
+    }
+
+    async fn create(&self, record: Record, login: &Principal) -> Result<bool, Problem> {
+        if self.entries().contains_key(record.id()) {
+            return Err(exists(record.id()));
+        }
+        if Broker::limits_webhooks(login) {
+            let owned = self.entries().values().filter(|entry| entry.record.owner.is(login)).count();
+            self.context.http.broker.admit_webhook(login, owned)?;
+        }
+        let max = self.context.settings.webhooks.subscriptions_max;
+        if self.entries().len() >= max {
+            let detail = format!(
+                "limit of {max} webhook subscriptions reached; raise protocols.cloudevents.webhooks.subscriptions_max"
+            );
+            return Err(Problem::new(429, "limit", detail));
+        }
+        let stored = self.store_new(&record).await;
+        if stored.is_ok() {
+            self.install(Arc::new(record), false);
+        } else {
+            // Ignore a failure of the cleanup, and report the original error.
+            let _ = self.finish_delete(&record).await;
+        }
+        stored
+    }
+
     /// Stores the record last, so that a stored subscription never misses an event.
-    async fn store_new(&self, record: &Record) -> Result<(), Problem> {
+    async fn store_new(&self, record: &Record) -> Result<bool, Problem> {
         if record.spec.config.is_pattern() {
             // After a crash, this tombstone removes the group, whose backlog would grow without end.
             self.store.put(&record.with_status(Status::Deleting)).await?;
         }
-        self.define(Define::Group(record.group(record.spec.start()?)?)).await?;
-        Ok(self.store.put(record).await?)
+        let group = self.define(Define::Group(record.group(record.spec.start()?)?)).await?;
+        self.store.put(record).await?;
+        Ok(group.is_start_lost())
     }
 
-    async fn update(self: &Arc<Self>, record: Record) -> Result<(), Problem> {
-        if !self.get(&record.id).is_ok_and(|current| current.version + 1 == record.version) {
+    /// Returns whether `record` directly follows the current version of its subscription.
+    fn is_next_version(&self, record: &Record) -> bool {
+        self.get(record.id())
+            .is_ok_and(|current| current.key == record.key && current.version + 1 == record.version)
+    }
+
+    async fn update(&self, record: Record) -> Result<(), Problem> {
+        if !self.is_next_version(&record) {
             return Err(Problem {
                 retry_after_s: Some(1),
                 ..Problem::new(409, "conflict", "the subscription was modified concurrently")
@@ -299,65 +343,52 @@ impl Webhooks {
     async fn delete_if_present(&self, deletion: Define) -> Result<(), BrokerError> {
         match self.define(deletion).await {
             Err(BrokerError::NotFound { .. }) => Ok(()),
-            result => result,
+            result => result.map(drop),
         }
     }
 
     /// Disables a subscription, unless it has changed since `record` and therefore has a new worker.
     async fn disable(self: Arc<Self>, record: Arc<Record>, reason: &'static str) {
         let _guard = self.write_lock.lock().await;
-        let status = Status::Disabled { reason: reason.to_owned(), at_ms: now_ms() };
-        if self.update(record.with_status(status)).await.is_ok() {
+        let at_ms = now_ms();
+        let disabled = record.with_status(Status::Disabled { reason: reason.to_owned(), at_ms });
+        // The event comes first, so that a crash can repeat it but not lose it.
+        if self.is_next_version(&disabled)
+            && let Some(event) = disabled_event(&record, reason, at_ms)
+            && let Err(error) = self.client().call(Request::Publish(event)).await
+        {
+            tracing::warn!(webhook = record.id(), %error, "failed to publish the disabling of a webhook");
+        }
+        if self.update(disabled).await.is_ok() {
             self.context.codec.counters.webhook_disabled.add(1);
-            tracing::warn!(webhook = record.id, reason, sink = record.spec.sink, "webhook disabled");
+            tracing::warn!(webhook = record.id(), reason, sink = record.spec.sink, "webhook disabled");
         }
     }
 
-    /// Makes a stored version current and replaces the subscription's worker.
-    fn install(self: &Arc<Self>, record: Arc<Record>, has_resent: bool) {
+    /// Makes a stored version current and replaces the subscription's sender.
+    fn install(&self, record: Arc<Record>, has_resent: bool) {
         let mut entries = self.entries();
-        let old = entries.get(&record.id);
+        let old = entries.get(record.id());
         let history = old.map(|entry| Arc::clone(&entry.history)).unwrap_or_default();
         let has_resent = has_resent || old.is_some_and(|entry| entry.has_resent);
-        entries.insert(record.id.clone(), self.new_entry(record, history, has_resent));
+        entries.insert(record.id().to_owned(), self.new_entry(record, history, has_resent));
     }
 
-    fn new_entry(self: &Arc<Self>, record: Arc<Record>, history: Arc<History>, has_resent: bool) -> Entry {
+    fn new_entry(&self, record: Arc<Record>, history: Arc<History>, has_resent: bool) -> Entry {
         history.set_pause(None);
-        let worker = self.start_worker(&record, &history, has_resent);
-        Entry { record, history, has_resent, _worker: worker }
-    }
-
-    fn start_worker(
-        self: &Arc<Self>,
-        record: &Arc<Record>,
-        history: &Arc<History>,
-        has_resent: bool,
-    ) -> Option<watch::Sender<bool>> {
-        if !matches!(record.status, Status::Active | Status::Disabled { .. }) {
-            return None;
-        }
-        let service = Arc::downgrade(self);
-        let disable = Box::new(move |record, reason| {
-            if let Some(service) = service.upgrade() {
-                task::spawn(service.disable(record, reason));
-            }
+        let sink = || record.spec.sink(&self.context.settings.webhooks);
+        let runs = matches!(record.status, Status::Active | Status::Disabled { .. })
+            && sink().inspect_err(|problem| warn_not_started(&record, problem)).is_ok();
+        let sender = runs.then(|| {
+            let dispatcher = Arc::clone(&self.dispatcher);
+            Sender { dispatcher, record: Arc::clone(&record), history: Arc::clone(&history), has_resent }
+                .start()
         });
-        match self.dispatcher.spawn_worker(Arc::clone(record), Arc::clone(history), has_resent, disable) {
-            Ok(cancel) => Some(cancel),
-            Err(problem) => {
-                tracing::warn!(
-                    webhook = record.id,
-                    error = problem.detail,
-                    "webhook not started: the configuration no longer allows it"
-                );
-                None
-            }
-        }
+        Entry { record, history, has_resent, _sender: sender }
     }
 
-    async fn define(&self, define: Define) -> Result<(), BrokerError> {
-        self.client().call(Request::Define(define)).await.map(drop)
+    pub(super) async fn define(&self, define: Define) -> Result<Reply, BrokerError> {
+        self.client().call(Request::Define(define)).await
     }
 
     /// Returns a client with the server's permissions, because a subscription's owner needs only read permission on
@@ -382,14 +413,13 @@ impl OwnedObjects for Webhooks {
     ) -> BoxFuture<'_, Option<Vec<String>>> {
         Box::pin(async move {
             self.wait_until_loaded().await.ok()?;
-            let mut records = self.list();
-            records.retain(|record| record.owner.is(account));
+            let mut records = self.list(|record| record.owner.is(account));
             while cleanup == Cleanup::Everything
                 && let Some(record) = records.pop()
             {
-                self.apply(Change::Delete(record.id.clone())).await.ok()?;
+                self.apply(Change::Delete(record.id().to_owned())).await.ok()?;
             }
-            Some(records.iter().map(|record| format!("webhook {}", record.id)).collect())
+            Some(records.iter().map(|record| format!("webhook {}", record.id())).collect())
         })
     }
 }
@@ -398,7 +428,11 @@ pub(super) fn not_found() -> Problem {
     Problem::new(404, "not_found", "webhook subscription not found")
 }
 
-fn unavailable() -> Problem {
+pub(super) fn exists(id: &str) -> Problem {
+    Problem::new(409, "conflict", format!("a webhook with the id {id:?} already exists"))
+}
+
+pub(super) fn unavailable() -> Problem {
     Problem {
         retry_after_s: Some(5),
         ..Problem::new(503, "draining", "webhook subscriptions are temporarily unavailable")

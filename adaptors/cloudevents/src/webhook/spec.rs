@@ -69,6 +69,9 @@ pub(crate) struct Spec {
     pub(crate) retry: Retry,
     #[serde(default, rename = "deadLetterTopic", skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letter_topic: Option<String>,
+    /// The topic that receives an event for each attempt. Like `ordered`, it is stored only if set.
+    #[serde(default, rename = "attemptTopic", skip_serializing_if = "Option::is_none")]
+    pub(crate) attempt_topic: Option<String>,
     /// The signing secret, which is generated if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<String>,
@@ -254,10 +257,10 @@ impl Spec {
                 .check(address)
                 .map_err(|error| invalid_member("sink", &explain_refusal(error)))?;
         }
-        if let Some(topic) = &self.dead_letter_topic {
-            Name::topic(topic).map_err(|error| invalid_member("deadLetterTopic", &error.to_string()))?;
+        for (member, topic) in self.target_topics() {
+            Name::topic(topic).map_err(|error| invalid_member(member, &error.to_string()))?;
             if patterns_overlap(&self.config.topic, topic) {
-                return Err(invalid_member("deadLetterTopic", "must differ from the subscription's topics"));
+                return Err(invalid_member(member, "must differ from the subscription's topics"));
             }
         }
         if self.protocol != "HTTP" {
@@ -281,6 +284,13 @@ impl Spec {
         self.check_numbers()
     }
 
+    /// Returns the topics that the subscription publishes to, with their members.
+    fn target_topics(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        [("deadLetterTopic", &self.dead_letter_topic), ("attemptTopic", &self.attempt_topic)]
+            .into_iter()
+            .filter_map(|(member, topic)| Some((member, topic.as_deref()?)))
+    }
+
     /// Returns whether the source is a pattern that may match topics which the user cannot read.
     pub(crate) fn may_skip_topics(&self, user: &Principal, vhost: &Name) -> bool {
         Name::declared(&self.config.topic).is_ok_and(|source| {
@@ -289,7 +299,7 @@ impl Spec {
     }
 
     /// Requires read permission on the topic, or on some topic of the pattern, and write permission on the
-    /// dead-letter topic.
+    /// topics for dead letters and attempts.
     pub(crate) fn check_permissions(&self, user: &Principal, vhost: &Name) -> Result<(), BrokerError> {
         let has_partial_rights = user.has_partial_rights();
         let user = user.service_rights();
@@ -304,10 +314,8 @@ impl Spec {
         } else {
             user.check(Access::Read, Kind::Topic, &source, vhost)?;
         }
-        match &self.dead_letter_topic {
-            Some(topic) => user.check(Access::Write, Kind::Topic, &Name::topic(topic)?, vhost),
-            None => Ok(()),
-        }
+        self.target_topics()
+            .try_for_each(|(_, topic)| user.check(Access::Write, Kind::Topic, &Name::topic(topic)?, vhost))
     }
 
     /// Refuses a member that would have no effect, unless the stored definition `old` has it already.
@@ -507,6 +515,8 @@ mod tests {
             (json!({"sink": "https://0.0.0.0/"}), "/sink"),
             (json!({"sink": "https://[::ffff:10.0.0.1]/"}), "/sink"),
             (json!({"deadLetterTopic": "orders"}), "/deadLetterTopic"),
+            (json!({"attemptTopic": "orders"}), "/attemptTopic"),
+            (json!({"attemptTopic": "a.*"}), "/attemptTopic"),
             (json!({"protocol": "MQTT"}), "/protocol"),
             (json!({"protocolsettings": {"method": "PUT"}}), "/protocolsettings/method"),
             (json!({"protocolsettings": {"headers": {"Host": "x"}}}), "/protocolsettings/headers/Host"),

@@ -16,8 +16,12 @@ pub(crate) enum Action {
     Test,
     Pause,
     Enable,
-    /// Sends the topic's events from a position on again.
+    /// Sends a range of the topic's events again.
     Replay,
+    /// Ends the delays of the events that wait for a retry.
+    Retry,
+    /// Sends one event again.
+    Resend,
     ListDeadLetters,
     ResendDeadLetters,
     DiscardDeadLetters,
@@ -41,6 +45,8 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
     Resource { path: "/v1/subscriptions/{id}/pause", actions: &[("POST", Action::Pause)] },
     Resource { path: "/v1/subscriptions/{id}/enable", actions: &[("POST", Action::Enable)] },
     Resource { path: "/v1/subscriptions/{id}/replay", actions: &[("POST", Action::Replay)] },
+    Resource { path: "/v1/subscriptions/{id}/retry", actions: &[("POST", Action::Retry)] },
+    Resource { path: "/v1/subscriptions/{id}/resend", actions: &[("POST", Action::Resend)] },
     Resource {
         path: "/v1/subscriptions/{id}/dead-letters",
         actions: &[("GET", Action::ListDeadLetters), ("DELETE", Action::DiscardDeadLetters)],

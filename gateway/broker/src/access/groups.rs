@@ -4,8 +4,13 @@ use super::Principal;
 use crate::types::backlog::is_backlog;
 use crate::types::reserved_names::ReservedNames;
 
+/// Returns the id of the webhook that a group belongs to.
+pub(crate) fn webhook_of_group(group: &str) -> Option<&str> {
+    ReservedNames::all().find_map(|names| (names.webhook_of_group)(group))
+}
+
 pub(crate) fn has_dead_letter_store(group: &str) -> bool {
-    ReservedNames::all().any(|names| (names.has_dead_letter_store)(group))
+    webhook_of_group(group).is_some()
 }
 
 pub(crate) fn is_private(group: &str) -> bool {

@@ -27,8 +27,8 @@ use std::sync::Arc;
 
 pub use self::action::Action;
 pub use self::grant::{AccessRules, Grant};
-pub(crate) use self::groups::has_dead_letter_store;
 pub(crate) use self::groups::is_private as is_private_group;
+pub(crate) use self::groups::{has_dead_letter_store, webhook_of_group};
 use self::identity::Identity;
 use self::limits::Limits;
 pub use self::limits::UserLimits;

@@ -269,6 +269,8 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
             Define::DeleteGroup { topic, .. }
             | Define::GroupRetry { topic, .. }
             | Define::SeekGroup { topic, .. }
+            | Define::RetryNow { topic, .. }
+            | Define::Resend { topic, .. }
             | Define::ReplayGroup { topic, .. } => require_for_group(Access::Configure, topic),
             Define::ExchangePassive(name) => require_visible(Kind::Exchange, name),
             Define::QueuePassive(name) => principal.authorize(Action::ProbeQueue(name), vhost),

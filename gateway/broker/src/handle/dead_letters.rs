@@ -107,10 +107,12 @@ impl DeadLetters {
     /// # Errors
     /// Returns the broker's error.
     pub async fn discard(&self) -> Result<u64, BrokerError> {
-        if self.count().await? == 0 {
+        let count = self.count().await?;
+        if count == 0 {
             return Ok(0);
         }
         let removal = EventRemoval::new(self.topic.clone(), None, false);
-        self.broker.remove_events(&self.principal, &self.vhost, removal).await
+        // The topic may also hold dead letters that were resent one by one.
+        Ok(self.broker.remove_events(&self.principal, &self.vhost, removal).await?.min(count))
     }
 }

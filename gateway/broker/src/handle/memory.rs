@@ -21,6 +21,12 @@ use crate::types::schema::Payload;
 use crate::types::targets::KeptRoute;
 
 impl Broker {
+    /// Returns whether [`admit_webhook`](Self::admit_webhook) can refuse a user. Otherwise its webhooks need no count.
+    #[must_use]
+    pub fn limits_webhooks(user: &Principal) -> bool {
+        user.limits().webhooks_max.is_some()
+    }
+
     /// Checks that a user who has `owned` webhooks may add another, and counts a refusal.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ mod dead_letters;
 mod external;
 mod filtered_start;
 mod follower;
+mod group_watch;
 mod history;
 mod kv;
 mod kv_replica;

@@ -22,6 +22,12 @@ impl Admin<'_> {
         self.broker.shared().served_vhosts.all()
     }
 
+    /// Returns a number that tells a served vhost from the deleted ones of the same name.
+    #[must_use]
+    pub fn vhost_generation(self, vhost: &Name) -> Option<u64> {
+        self.broker.shared().served_vhosts.generation(vhost)
+    }
+
     /// Returns a receiver that is notified whenever a vhost is added or deleted.
     #[must_use]
     pub fn watch_vhosts(self) -> watch::Receiver<()> {

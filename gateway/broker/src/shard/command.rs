@@ -141,6 +141,13 @@ pub(crate) enum Command {
         request: AuthorizedSubscribe,
         reply: ReplyTo<crate::feed::SubscriptionParts>,
     },
+    /// Drops `watcher` once a group has an event for a member.
+    WatchGroup {
+        vhost: Name,
+        topic: Name,
+        group: Name,
+        watcher: tokio::sync::oneshot::Sender<()>,
+    },
     /// A subscription was dropped. The id names its watch: the set of patterns that it subscribed to.
     Unsubscribe(WatchId),
     Page(PageRequest),

@@ -1,6 +1,7 @@
 //! The set of vhosts that clients may use. Only the shard changes it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
@@ -11,7 +12,9 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
 
 pub(crate) struct ServedVhosts {
-    served: ArcSwap<SharedMap<Name, ()>>,
+    /// The generation of each vhost.
+    served: ArcSwap<SharedMap<Name, u64>>,
+    last_generation: AtomicU64,
     /// Deleted vhosts. A request that was already on its way must not create state in one of them.
     removed: ArcSwap<SharedMap<Name, ()>>,
     changes: watch::Sender<()>,
@@ -20,7 +23,8 @@ pub(crate) struct ServedVhosts {
 impl ServedVhosts {
     pub(super) fn new(vhosts: &[Name]) -> Self {
         Self {
-            served: ArcSwap::from_pointee(vhosts.iter().map(|vhost| (vhost.clone(), ())).collect()),
+            served: ArcSwap::from_pointee(vhosts.iter().map(|vhost| (vhost.clone(), 0)).collect()),
+            last_generation: AtomicU64::new(0),
             removed: ArcSwap::default(),
             changes: watch::Sender::default(),
         }
@@ -41,6 +45,10 @@ impl ServedVhosts {
         self.served.load().contains_key(vhost)
     }
 
+    pub(crate) fn generation(&self, vhost: &Name) -> Option<u64> {
+        self.served.load().get(vhost).copied()
+    }
+
     /// Fails if the vhost is not served.
     pub(crate) fn check(&self, vhost: &Name) -> Result<(), BrokerError> {
         if self.contains(vhost) { Ok(()) } else { Err(not_found(vhost)) }
@@ -57,7 +65,8 @@ impl ServedVhosts {
 
     pub(crate) fn insert(&self, vhost: &Name) {
         update(&self.removed, |removed| removed.remove(vhost));
-        update(&self.served, |served| served.insert(vhost.clone(), ()));
+        let generation = self.last_generation.fetch_add(1, Ordering::Relaxed) + 1;
+        update(&self.served, |served| served.insert(vhost.clone(), generation));
         self.changes.send_replace(());
     }
 
@@ -75,7 +84,10 @@ impl ServedVhosts {
 }
 
 /// Replaces a set with an edited copy.
-fn update(set: &ArcSwap<SharedMap<Name, ()>>, edit: impl FnOnce(&mut SharedMap<Name, ()>) -> Option<()>) {
+fn update<V: Clone>(
+    set: &ArcSwap<SharedMap<Name, V>>,
+    edit: impl FnOnce(&mut SharedMap<Name, V>) -> Option<V>,
+) {
     let mut copy = SharedMap::clone(&set.load());
     edit(&mut copy);
     set.store(Arc::new(copy));

@@ -122,6 +122,10 @@ impl GroupState {
                 self.failed.remove(&offset);
             }
         }
+        if self.failed.is_empty() {
+            // An empty tree keeps its root node.
+            self.failed.clear();
+        }
         if let Some(end) = self.settled.take_from(self.floor) {
             self.floor = end;
         }

@@ -347,6 +347,8 @@ pub struct GroupInfo {
     pub unacked: u64,
     /// The number of failed events that are waiting for a retry.
     pub waiting: u64,
+    /// The time of the first of those retries, in Unix milliseconds. A mirror does not learn it.
+    pub next_retry_ms: Option<u64>,
     /// Whether new deliveries are paused because an unsettled event is `limits::GROUP_GAP_MAX` offsets behind
     /// the next one to deliver. An ordered group pauses at `limits::GROUP_WAITING_MAX` or `limits::GROUP_KEYS_MAX`
     /// instead, and earlier while the message index is full.

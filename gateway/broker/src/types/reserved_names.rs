@@ -16,9 +16,9 @@ pub struct ReservedNames {
     /// Recognizes the consumer groups that belong to one subscriber. A client needs `configure` on the topic to join
     /// one by name.
     pub is_private_group: fn(&str) -> bool,
-    /// Recognizes the groups that keep the dead letters which have no other place. The protocol deletes the topics
-    /// that hold them.
-    pub has_dead_letter_store: fn(&str) -> bool,
+    /// Returns the id of the webhook that a group belongs to. Such a group keeps the dead letters which have no other
+    /// place, and the protocol deletes the topics that hold them.
+    pub webhook_of_group: fn(&str) -> Option<&str>,
 }
 
 inventory::collect!(ReservedNames);
@@ -30,7 +30,7 @@ impl ReservedNames {
         write_only_queues: &[],
         reply_prefixes: &[],
         is_private_group: |_| false,
-        has_dead_letter_store: |_| false,
+        webhook_of_group: |_| None,
     };
 
     /// Returns whether the broker or a protocol reserves a queue of this name.

@@ -131,7 +131,11 @@ fn describe(define: &Define) -> Option<(&'static str, String)> {
         Define::DeleteGroup { topic, group } => ("delete group", format!("{group} of {topic}")),
         Define::SeekGroup { topic, group, to } => ("seek group", format!("{group} of {topic} to {to:?}")),
         Define::GroupRetry { topic, group, .. } => ("change group", format!("{group} of {topic}")),
-        Define::ReplayGroup { topic, group, from } => {
+        Define::RetryNow { topic, group } => ("retry events", format!("{group} of {topic}")),
+        Define::Resend { topic, group, offset } => {
+            ("resend event", format!("{} of {topic} to {group}", offset.0))
+        }
+        Define::ReplayGroup { topic, group, from, .. } => {
             ("replay group", format!("{group} of {topic} from {from:?}"))
         }
     })

@@ -22,7 +22,7 @@ const WEBHOOK_REJECTED_REMEDY: &str = "Find out why the receiver refuses events.
 const WEBHOOK_RETENTION_REMEDY: &str =
     "Repair the receiver and resend its dead letters sooner, or raise a retention that was set on the topic.";
 const WEBHOOK_PAUSED_REMEDY: &str =
-    "Make the receiver available. Delivery resumes by itself, or at once with `framegate webhooks enable`.";
+    "Make the receiver available. Delivery resumes by itself, or at once with `framegate webhooks retry`.";
 
 impl VhostAdmin {
     /// Returns what would happen if `user` published a message, and changes nothing.

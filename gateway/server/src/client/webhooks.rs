@@ -21,13 +21,22 @@ const WEBHOOKS: &Columns<Webhook> = &[
     ("delivered", |webhook| json!(webhook.delivered), Right),
     ("failed", |webhook| json!(webhook.failed), Right),
     ("dead letters", |webhook| json!(webhook.dead_letters), Right),
-    ("next attempt", |webhook| json!(webhook.next_attempt_ms), Time),
+    ("next attempt", |webhook| json!(webhook.next_attempt_ms.or(webhook.next_retry_ms)), Time),
     ("error", |webhook| json!(webhook.error), Left),
 ];
 const DETAILS: &Columns<Webhook> = &[
     ("protocol", |webhook| json!(webhook.protocol), Left),
     ("owner", |webhook| json!(webhook.owner), Left),
     ("evicted", |webhook| json!(webhook.dead_letters_evicted), Right),
+];
+const ATTEMPTS: &Columns<Attempt> = &[
+    ("offset", |attempt| json!(attempt.offset), Right),
+    ("time", |attempt| json!(attempt.time), Left),
+    ("event", |attempt| json!(attempt.event_id), Left),
+    ("attempt", |attempt| json!(attempt.attempt), Right),
+    ("outcome", |attempt| json!(attempt.outcome), Left),
+    ("status", |attempt| json!(attempt.status), Right),
+    ("error", |attempt| json!(attempt.error), Left),
 ];
 const DEAD_LETTERS: &Columns<DeadLetter> = &[
     ("offset", |letter| json!(letter.offset), Right),
@@ -60,6 +69,12 @@ enum Action {
         /// URL of the receiver.
         #[arg(value_name = "URL")]
         sink: String,
+        /// Id of the webhook, instead of a generated one. The command can then be repeated.
+        #[arg(long)]
+        id: Option<String>,
+        /// Publish an event about each attempt to this topic.
+        #[arg(long, value_name = "TOPIC")]
+        attempt_topic: Option<String>,
         /// Publish the events that cannot be delivered to this topic, instead of keeping them with the webhook.
         #[arg(long, value_name = "TOPIC")]
         dead_letter_topic: Option<String>,
@@ -72,8 +87,25 @@ enum Action {
     },
     /// Post a test event to the receiver, and print its answer.
     Test(Id),
+    /// Stop sending, and keep the events.
+    Pause(Id),
     /// Resume a webhook that is paused or disabled.
     Enable(Id),
+    /// List the recent attempts of a webhook, newest first.
+    Deliveries(Id),
+    /// Retry the failed events now, instead of at their next attempt.
+    Retry(Id),
+    /// Send a range of the topic's events again.
+    Replay {
+        /// Id of the webhook.
+        id: String,
+        /// The first event: `earliest`, a cursor, `offset:N` or an RFC 3339 time.
+        #[arg(long, value_name = "POSITION")]
+        from: String,
+        /// The last event, instead of the newest.
+        #[arg(long, value_name = "POSITION")]
+        until: Option<String>,
+    },
     /// List the events that a webhook has given up on, oldest first.
     DeadLetters {
         /// Id of the webhook.
@@ -82,8 +114,14 @@ enum Action {
         #[arg(long, value_name = "POSITION")]
         from: Option<String>,
     },
-    /// Send all dead letters of a webhook to its receiver again.
-    Resend(Id),
+    /// Send all dead letters of a webhook to its receiver again, or one event.
+    Resend {
+        /// Id of the webhook.
+        id: String,
+        /// Send only the event at this offset, which `deliveries` and `dead-letters` show.
+        #[arg(long)]
+        offset: Option<u64>,
+    },
     /// Remove all dead letters of a webhook.
     Discard(Id),
     /// Delete a webhook with its backlog and dead letters.
@@ -110,6 +148,7 @@ struct Webhook {
     dead_letters: Option<u64>,
     dead_letters_evicted: Option<u64>,
     next_attempt_ms: Option<u64>,
+    next_retry_ms: Option<u64>,
     error: Option<String>,
 }
 
@@ -140,6 +179,28 @@ struct Event {
 }
 
 #[derive(Default, Serialize, Deserialize)]
+struct Attempts {
+    deliveries: Vec<Attempt>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Attempt {
+    offset: u64,
+    time: String,
+    event_id: String,
+    attempt: u64,
+    outcome: String,
+    status: Option<u16>,
+    error: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Retried {
+    retried: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
 struct Resent {
     resent: u64,
 }
@@ -152,7 +213,8 @@ struct Removed {
 #[derive(Default, Serialize, Deserialize)]
 struct Created {
     id: String,
-    secret: String,
+    /// Absent if a repeated command finds that the webhook has changed.
+    secret: Option<String>,
 }
 
 /// The receiver's status, or why it gave none.
@@ -174,8 +236,10 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
                 .ok_or_else(|| FatalError::failed(format!("webhook {id:?} does not exist")))?;
             admin.show(row, |webhook: &Webhook| details(webhook, &[WEBHOOKS, DETAILS].concat()))
         }
-        Some(Action::Add { topic, sink, dead_letter_topic, ordered, no_handshake }) => {
+        Some(Action::Add { topic, sink, id, attempt_topic, dead_letter_topic, ordered, no_handshake }) => {
             let body = without_nulls(json!({
+                "id": id,
+                "attemptTopic": attempt_topic,
                 "config": {"topic": topic},
                 "sink": sink,
                 "deadLetterTopic": dead_letter_topic,
@@ -185,27 +249,54 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
             let request = api.post("/v1/subscriptions").content_type("application/json");
             let created = api.read_reply(request.send(body.to_string()))?;
             admin.show(&created, |created: &Created| {
-                vec![field("id", &escape(&created.id)), field("secret", &escape(&created.secret))]
+                let secret = created.secret.iter().map(|secret| field("secret", &escape(secret)));
+                [field("id", &escape(&created.id))].into_iter().chain(secret).collect()
             })
         }
         Some(Action::Test(Id { id })) => test(&admin, api, id),
+        Some(Action::Pause(Id { id })) => {
+            api.read_body(api.post(&path(id, "pause")).send_empty())?;
+            admin.report(&json!({ "id": id }), format!("paused webhook {id:?}"))
+        }
         Some(Action::Enable(Id { id })) => {
-            api.read_body(api.post(&format!("/v1/subscriptions/{}/enable", segment(id))).send_empty())?;
+            api.read_body(api.post(&path(id, "enable")).send_empty())?;
             admin.report(&json!({ "id": id }), format!("enabled webhook {id:?}"))
         }
+        Some(Action::Deliveries(Id { id })) => {
+            let reply = api.read_reply(api.get(&path(id, "deliveries")).call())?;
+            admin.show(&reply, |reply: &Attempts| table(&reply.deliveries, ATTEMPTS))
+        }
+        Some(Action::Retry(Id { id })) => {
+            let reply = api.read_reply(api.post(&path(id, "retry")).send_empty())?;
+            admin
+                .show(&reply, |reply: &Retried| vec![format!("retrying {}", counted(reply.retried, "event"))])
+        }
+        Some(Action::Replay { id, from, until }) => {
+            let path = with_query(&path(id, "replay"), &[("from", Some(from)), ("until", until.as_deref())]);
+            let response = api.post(&path).send_empty();
+            let is_lost =
+                response.as_ref().is_ok_and(|response| response.headers().contains_key("x-framegate-resume"));
+            api.read_body(response)?;
+            let notice = if is_lost { "; the topic no longer has all of them" } else { "" };
+            admin.report(
+                &json!({"id": id, "gap": is_lost}),
+                format!("replaying events to webhook {id:?}{notice}"),
+            )
+        }
         Some(Action::DeadLetters { id, from }) => {
-            let path = with_query(&dead_letters_path(id), &[("from", from.as_deref())]);
+            let path = with_query(&path(id, "dead-letters"), &[("from", from.as_deref())]);
             admin.show(&api.read_reply(api.get(&path).call())?, format_dead_letters)
         }
-        Some(Action::Resend(Id { id })) => {
-            let reply =
-                api.read_reply(api.post(&format!("{}/resend", dead_letters_path(id))).send_empty())?;
-            admin.show(&reply, |reply: &Resent| {
-                vec![format!("resending {}", counted(reply.resent, "dead letter"))]
-            })
+        Some(Action::Resend { id, offset }) => {
+            let (route, noun) = match offset {
+                Some(offset) => (format!("resend?offset={offset}"), "event"),
+                None => ("dead-letters/resend".to_owned(), "dead letter"),
+            };
+            let reply = api.read_reply(api.post(&path(id, &route)).send_empty())?;
+            admin.show(&reply, |reply: &Resent| vec![format!("resending {}", counted(reply.resent, noun))])
         }
         Some(Action::Discard(Id { id })) => {
-            let reply = api.read_reply(api.delete(&dead_letters_path(id)).call())?;
+            let reply = api.read_reply(api.delete(&path(id, "dead-letters")).call())?;
             admin.show(&reply, |reply: &Removed| {
                 vec![format!("removed {}", counted(reply.removed, "dead letter"))]
             })
@@ -217,8 +308,8 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
     }
 }
 
-fn dead_letters_path(id: &str) -> String {
-    format!("/v1/subscriptions/{}/dead-letters", segment(id))
+fn path(id: &str, route: &str) -> String {
+    format!("/v1/subscriptions/{}/{route}", segment(id))
 }
 
 fn format_dead_letters(page: &DeadLetterPage) -> Vec<String> {
@@ -230,8 +321,7 @@ fn format_dead_letters(page: &DeadLetterPage) -> Vec<String> {
 
 /// Fails unless the receiver accepts the event.
 fn test(admin: &Admin, api: &Api, id: &str) -> Result<Exit, FatalError> {
-    let response: Value =
-        api.read_reply(api.post(&format!("/v1/subscriptions/{}/test", segment(id))).send_empty())?;
+    let response: Value = api.read_reply(api.post(&path(id, "test")).send_empty())?;
     match decode(&response)? {
         TestResult { status: Some(status @ 200..300), .. } => {
             admin.report(&response, format!("the receiver answered with status {status}"))

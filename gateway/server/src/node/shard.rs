@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::http::EngineTopics;
-use framegate_adaptor_api::internal::{FailedLogin, route_hooks, start_task, task};
+use framegate_adaptor_api::internal::{FailedLogin, Startup, route_hooks, start_task, task};
 use framegate_adaptor_api::state::Views;
 use framegate_adaptor_api::{HttpContext, ServerState, webhook};
 use framegate_bridge::Bridges;
@@ -109,6 +109,7 @@ impl LocalShard {
                 return Err(error);
             }
         };
+        state.get::<Startup>().finish();
         // Last, because the steps above wait for the fence.
         identity.guard(node, &broker);
         // After the guard, so that stored wills are not checked against outdated users.

@@ -123,6 +123,9 @@ fn default_settings_keep_every_confirmed_message_until_it_is_handled() {
                 });
             } else if rng.random_ratio(1, 3) {
                 webhook.act(gateway, "replay?from=latest");
+            } else if health == Health::Good {
+                webhook.act(gateway, "retry");
+                webhook.resend_last_dead_letter(gateway);
             }
         }
 

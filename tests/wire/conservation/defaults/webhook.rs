@@ -59,6 +59,15 @@ impl Webhook {
         gateway.http().post(&format!("/v1/subscriptions/{}/{action}", self.id), Value::Null);
     }
 
+    /// Resends one dead letter ahead of the older ones.
+    pub(super) fn resend_last_dead_letter(&self, gateway: &Gateway) {
+        let page =
+            gateway.http().get(&format!("/v1/subscriptions/{}/dead-letters?from=latest&limit=1", self.id));
+        if let Some(offset) = page["deadLetters"][0]["offset"].as_u64() {
+            self.act(gateway, &format!("resend?offset={offset}"));
+        }
+    }
+
     pub(super) fn requests(&self) -> usize {
         self.receiver.requests().len()
     }

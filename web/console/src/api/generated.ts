@@ -1315,4 +1315,5 @@ export type Webhook = {
   dead_letters: number | null;
   dead_letters_evicted: number | null;
   next_attempt_ms: number | null;
+  next_retry_ms: number | null;
 };

@@ -36,6 +36,8 @@ export interface Engine {
 
 export interface WebhookAttempt {
   id: string;
+  eventId: string;
+  offset: number;
   time: string;
   outcome: string;
   status?: number;
@@ -52,4 +54,11 @@ export interface WebhookDeadLetter {
 
 export interface WebhookDeadLetters {
   deadLetters: WebhookDeadLetter[];
+}
+
+/** The members of a webhook's definition that the console can change. */
+export interface WebhookDefinition {
+  sink: string;
+  types?: string[];
+  attemptTopic?: string;
 }

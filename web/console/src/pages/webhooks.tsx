@@ -2,10 +2,17 @@
 import type { JSX } from "preact";
 import { path, request } from "../api/client";
 import { POLL_MS, usePolling, useRow } from "../api/resource";
-import { useIdentity, vhost } from "../api/session";
-import type { Webhook, WebhookAttempt, WebhookDeadLetter, WebhookDeadLetters } from "../api/types";
-import { type Action, Actions } from "../components/action";
+import { useIdentity } from "../api/session";
+import type {
+  Webhook,
+  WebhookAttempt,
+  WebhookDeadLetter,
+  WebhookDeadLetters,
+  WebhookDefinition,
+} from "../api/types";
+import { type Action, actionColumn, Actions } from "../components/action";
 import { deadLetterActions } from "../components/dead-letter-actions";
+import type { Field, Values } from "../components/form";
 import { HelpLink } from "../components/help";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
 import { Link } from "../components/links";
@@ -18,6 +25,8 @@ const status = ({ state, error }: Webhook): JSX.Element => (
   <Status state={state === "active" && error ? "failing" : state} />
 );
 
+const nextAttempt = (webhook: Webhook): number | null => webhook.next_attempt_ms ?? webhook.next_retry_ms;
+
 const COLUMNS: Column<Webhook>[] = [
   {
     title: "URL",
@@ -28,29 +37,110 @@ const COLUMNS: Column<Webhook>[] = [
   { title: "Source", kind: "text", sort: "source", secondary: true, cell: ({ source }) => source },
   { title: "Protocol", sort: "protocol", secondary: true, cell: ({ protocol }) => protocol },
   { title: "State", sort: "state", cell: status },
-  { title: "Next attempt", secondary: true, cell: (webhook) => time(webhook.next_attempt_ms) },
+  { title: "Next attempt", secondary: true, cell: (webhook) => time(nextAttempt(webhook)) },
   numeric("Pending", "pending", { secondary: true }),
-  numeric("Delivered", "delivered", { secondary: true }),
+  numeric("Delivered since start", "delivered", { secondary: true }),
   numeric("Failed", "failed", { secondary: true }),
   numeric("Dead letters", "dead_letters", { secondary: true }),
 ];
 
+const changeableFields = (current?: WebhookDefinition): Field[] => [
+  { name: "sink", label: "URL", required: true, initial: current?.sink, placeholder: "https://" },
+  {
+    name: "types",
+    label: "Event types",
+    type: "textarea",
+    initial: current?.types?.join("\n"),
+    hint: "One on each line. Leave it empty for all types.",
+  },
+  {
+    name: "attemptTopic",
+    label: "Topic for attempts",
+    initial: current?.attemptTopic,
+    hint: "Receives an event for each attempt.",
+  },
+];
+
+const readChangeable = (values: Values) => ({
+  sink: values.text("sink"),
+  types: values.text("types").split(/\r?\n/).filter(Boolean),
+  attemptTopic: values.optional("attemptTopic") ?? null,
+});
+
+const creating: Action = {
+  label: "New webhook",
+  title: "New webhook",
+  submit: "Create",
+  tone: "primary",
+  fields: [
+    { name: "topic", label: "Topic or pattern", required: true },
+    ...changeableFields(),
+    { name: "id", label: "Id", hint: "Leave it empty for a generated one." },
+    { name: "ordered", label: "Keep the order of each partition key", type: "checkbox" },
+    { name: "handshake", label: "Ask the receiver for its consent", type: "checkbox", initial: true },
+  ],
+  async run(values) {
+    const body = {
+      ...readChangeable(values),
+      id: values.optional("id"),
+      config: { topic: values.text("topic") },
+      ordered: values.flag("ordered"),
+      handshake: values.flag("handshake"),
+    };
+    const { secret } = await request<{ secret?: string }>("POST", "v1/subscriptions", { body });
+    if (!secret) return "This webhook exists already.";
+    return { message: "The receiver checks signatures with this secret. Copy it now.", secret };
+  },
+};
+
+const editing = (id: string, current: WebhookDefinition): Action => ({
+  label: "Edit",
+  title: "Edit the webhook",
+  submit: "Save",
+  fields: changeableFields(current),
+  async run(values) {
+    // Only the members that the user has changed are sent, so that another's change of the rest stays.
+    const shown = { types: [], attemptTopic: null, ...current } as Record<string, unknown>;
+    const changed = Object.entries(readChangeable(values)).filter(
+      ([name, value]) => JSON.stringify(value) !== JSON.stringify(shown[name]),
+    );
+    await request("PATCH", path`v1/subscriptions/${id}`, { body: Object.fromEntries(changed) });
+    return "Saved the webhook.";
+  },
+});
+
+const resending = (id: string, offset: number): Action => ({
+  label: "Send again",
+  async run() {
+    await request("POST", path`v1/subscriptions/${id}/resend`, { params: { offset } });
+    return "The event is pending again.";
+  },
+});
+
 export function WebhooksPage(): JSX.Element {
   return (
-    <Page title="Webhooks">
+    <Page title="Webhooks" actions={<Actions actions={[creating]} />}>
       <List
         label="Webhooks"
         path="webhooks"
         defaultSort="url"
         columns={COLUMNS}
         rowKey={({ protocol, id }) => `${protocol} ${id}`}
-        emptyHint="Clients register webhooks through their protocol, for example with POST /v1/subscriptions."
+        emptyHint="A webhook posts each event of a topic to a URL."
       />
     </Page>
   );
 }
 
-function actions(webhook: Webhook): Action[] {
+function WebhookActions({ webhook }: { webhook: Webhook }): JSX.Element {
+  const target = path`v1/subscriptions/${webhook.id}`;
+  const { data } = usePolling<WebhookDefinition>(target, {}, POLL_MS, (signal) =>
+    request("GET", target, { signal }),
+  );
+  return <Actions actions={[data ? editing(webhook.id, data) : false, ...actions(webhook)]} />;
+}
+
+function actions(webhook: Webhook): (Action | false)[] {
   const { id, url, state } = webhook;
   const isActive = state === "active";
   const toggling: Action = {
@@ -58,6 +148,13 @@ function actions(webhook: Webhook): Action[] {
     async run() {
       await request("POST", path`v1/subscriptions/${id}/${isActive ? "pause" : "enable"}`);
       return `${isActive ? "Paused" : "Resumed"} the webhook.`;
+    },
+  };
+  const retrying: Action = {
+    label: "Retry now",
+    async run() {
+      const { retried } = await request<{ retried: number }>("POST", path`v1/subscriptions/${id}/retry`);
+      return `Events that are retried now: ${count(retried)}.`;
     },
   };
   const deleting: Action = {
@@ -72,11 +169,13 @@ function actions(webhook: Webhook): Action[] {
     },
   };
   const letters = deadLetterActions(request, path`v1/subscriptions/${id}/dead-letters`, url);
-  return [toggling, ...(webhook.dead_letters ? letters : []), deleting];
+  const canRetry = nextAttempt(webhook) !== null;
+  return [canRetry && retrying, toggling, ...(webhook.dead_letters ? letters : []), deleting];
 }
 
 const ATTEMPT_COLUMNS: Column<WebhookAttempt>[] = [
   { title: "Time", cell: (attempt) => time(attempt.time) },
+  { title: "Event", kind: "text", secondary: true, cell: ({ eventId }) => eventId },
   { title: "Outcome", cell: ({ outcome }) => <Status state={outcome} /> },
   { title: "Response", kind: "text", cell: ({ status, error }) => status ?? error },
   numeric("Attempt", "attempt", { secondary: true }),
@@ -98,7 +197,7 @@ function Attempts({ id }: { id: string }): JSX.Element {
           ) : (
             <Table
               label="Attempts"
-              columns={ATTEMPT_COLUMNS}
+              columns={[...ATTEMPT_COLUMNS, actionColumn(({ offset }) => [resending(id, offset)])]}
               rows={rows}
               rowKey={(row) => `${row.id} ${row.time}`}
             />
@@ -130,9 +229,9 @@ function DeadLetters({ id }: { id: string }): JSX.Element {
         {({ deadLetters }) => (
           <Table
             label="Dead letters"
-            columns={DEAD_LETTER_COLUMNS}
+            columns={[...DEAD_LETTER_COLUMNS, actionColumn(({ offset }) => [resending(id, offset)])]}
             rows={[...deadLetters].reverse()}
-            rowKey={({ offset }) => String(offset)}
+            rowKey={(letter) => `${letter.offset} ${letter.time}`}
           />
         )}
       </Loaded>
@@ -143,18 +242,15 @@ function DeadLetters({ id }: { id: string }): JSX.Element {
 export function WebhookPage({ id }: { id: string }): JSX.Element {
   const resource = useRow<Webhook>("webhooks", "id", id);
   const identity = useIdentity();
-  // Only CloudEvents manages its webhooks on this listener, and only in the listener's vhost.
-  const isManaged =
-    identity.may_administer &&
-    vhost() === identity.default_vhost &&
-    resource.data?.protocol === "cloudevents";
+  // The other protocols manage their webhooks on their own listeners.
+  const isManaged = identity.may_administer && resource.data?.protocol === "cloudevents";
   return (
     <DetailPage
       title={resource.data?.url ?? "Webhook"}
       parents={[["Webhooks", href(["webhooks"])]]}
       resource={resource}
       badges={status}
-      actions={(webhook) => isManaged && <Actions actions={actions(webhook)} />}
+      actions={(webhook) => isManaged && <WebhookActions webhook={webhook} />}
     >
       {(webhook) => (
         <>
@@ -175,7 +271,7 @@ export function WebhookPage({ id }: { id: string }): JSX.Element {
           <Stats
             items={[
               ["Pending", count(webhook.pending)],
-              ["Delivered", count(webhook.delivered)],
+              ["Delivered since start", count(webhook.delivered)],
               ["Failed", count(webhook.failed)],
               ["Dead letters", count(webhook.dead_letters)],
               ["Evicted dead letters", count(webhook.dead_letters_evicted)],
@@ -188,6 +284,7 @@ export function WebhookPage({ id }: { id: string }): JSX.Element {
                 ["Protocol", webhook.protocol],
                 ["Source", webhook.source],
                 ["Owner", webhook.owner],
+                ["Next attempt", time(nextAttempt(webhook))],
               ]}
             />
           </Card>

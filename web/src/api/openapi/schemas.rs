@@ -195,7 +195,8 @@ fn foreign() -> Vec<(&'static str, Value)> {
     let webhook = [
         (text(), "protocol id url state"),
         (or_null(text()), "owner source group error"),
-        (or_null(count()), "pending delivered failed dead_letters dead_letters_evicted next_attempt_ms"),
+        (or_null(count()), "pending delivered failed dead_letters dead_letters_evicted"),
+        (or_null(count()), "next_attempt_ms next_retry_ms"),
     ];
     let policy =
         [(text(), "pattern apply_to"), (object(), "definition"), (json!({"type": "integer"}), "priority")];

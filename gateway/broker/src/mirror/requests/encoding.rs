@@ -164,7 +164,7 @@ structs! {
     Retry { attempts_max, base_ms, max_ms, jitter_percent }
     GroupInfo {
         spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members;
-        filter: None, dead_letters: None, blocked: BlockedKeys::default(), is_start_lost: false
+        filter: None, next_retry_ms: None, dead_letters: None, blocked: BlockedKeys::default(), is_start_lost: false
     }
     GroupCounts { lost, skipped, expired, dead_lettered, dropped, dropped_nested, damaged }
     MemberInfo { group, name, connection, consumer, label, user, since_ms, unacked, assigned, state }

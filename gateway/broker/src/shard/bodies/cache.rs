@@ -139,6 +139,14 @@ impl BodyCache {
         self.queues.reset(queue);
     }
 
+    /// Frees the tables of a queue that has no frames and no read.
+    pub(crate) fn shrink(&mut self, queue: QueueId) {
+        let is_unused = |bodies: &QueueBodies| bodies.frames.len() == 0 && bodies.read == ReadState::Idle;
+        if self.queues.get(queue).is_some_and(is_unused) {
+            self.queues.reset(queue);
+        }
+    }
+
     pub(crate) fn remove_queue(&mut self, queue: QueueId) {
         self.clear(queue);
         self.queues.remove(queue);

@@ -106,6 +106,13 @@ impl Consumers {
         }
     }
 
+    /// Frees the wait list of a queue without consumers.
+    pub(crate) fn shrink(&mut self, queue: QueueId) {
+        if self.wait_lists.get(queue).is_some_and(WaitList::is_unused) {
+            self.wait_lists.reset(queue);
+        }
+    }
+
     pub(crate) fn remove_queue(&mut self, queue: QueueId) {
         self.wait_lists.remove(queue);
     }

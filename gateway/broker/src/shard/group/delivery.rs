@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use framegate_frame::Frame;
+use tokio::sync::oneshot;
 
 use super::cursor::Cursor;
 use super::keys::Keys;
@@ -82,6 +83,8 @@ pub(crate) struct Group {
     high_water_mark: u64,
     /// The number of events lost to retention that have been logged and counted.
     reported_lost: u64,
+    /// Stands in for a member that joins only when there is work. Dropping it wakes that member.
+    watcher: Option<oneshot::Sender<()>>,
 }
 
 impl Group {
@@ -127,6 +130,36 @@ impl Group {
             self.requeued.extend(self.refusals.unpark_for(recipient));
         }
         is_new
+    }
+
+    /// Sets the watcher, and frees the root nodes that empty trees keep, because most watched groups stay idle.
+    pub(crate) fn watch(&mut self, watcher: oneshot::Sender<()>) {
+        self.watcher = Some(watcher);
+        if self.members.is_empty() {
+            self.members = Members::default();
+            self.orders.clear();
+        }
+        for offsets in [&mut self.requeued, &mut self.due].into_iter().filter(|offsets| offsets.is_empty()) {
+            offsets.clear();
+        }
+        if self.dead_letters.is_empty() {
+            self.dead_letters.clear();
+        }
+        self.retries.shrink();
+    }
+
+    /// Wakes the watcher if a member could take an event now.
+    pub(crate) fn wake_if_ready(&mut self, log: &ShardLog, ctx: &Context) {
+        let has_new_key = |view| self.next_new(view, log, ctx.shared.is_index_full()).is_some();
+        if self.watcher.is_some()
+            && (self.ready_again().next().is_some()
+                || match self.keys {
+                    Some(_) => GroupView::new(log.logged(), self.id).is_some_and(has_new_key),
+                    None => self.next_ready(log).is_some(),
+                })
+        {
+            self.watcher = None;
+        }
     }
 
     /// Removes a member and makes its assigned events available to the others.
@@ -410,6 +443,18 @@ impl Group {
         Some(released)
     }
 
+    /// Makes the retries of a range of offsets due, and returns their number.
+    pub(crate) fn end_delays(&mut self, offsets: Range<u64>, ctx: &mut Context) -> u64 {
+        let count = self.retries.end_delays(offsets, ctx.now);
+        self.retries.arm_timer(self.id, &mut ctx.timers);
+        count
+    }
+
+    /// Returns the broker time of the next retry.
+    pub(crate) fn next_retry_ms(&self, now: Now) -> Option<u64> {
+        Some(now.wall_ms.saturating_add(self.retries.first_due_ms()?.saturating_sub(now.mono_ms)))
+    }
+
     pub(crate) fn retry_count(&self) -> u64 {
         self.retries.len()
     }
@@ -489,7 +534,8 @@ impl Group {
 
     /// Whether a new event will be delivered soon enough to keep its frame in memory.
     pub(crate) fn should_cache(&self, offset: u64) -> bool {
-        (!self.members.is_empty() && offset < self.cursor.position().saturating_add(READ_AHEAD_MAX))
+        let has_reader = !self.members.is_empty() || self.watcher.is_some();
+        (has_reader && offset < self.cursor.position().saturating_add(READ_AHEAD_MAX))
             || (!self.is_ordered() && self.orders.values().any(|order| *order == DeliveryOrder::Newest))
     }
 

@@ -19,18 +19,52 @@ pub(crate) use view::GroupView;
 use std::collections::{BTreeMap, VecDeque};
 
 use framegate_storage::Lsn;
+use smallvec::SmallVec;
 
+use crate::access::has_dead_letter_store;
+use crate::limits::WEBHOOK_GROUP_BYTES;
 use crate::shard::ids::ConsumerKey;
 use crate::state::{GroupState, State, TopicState};
+use crate::types::dead_letter_store::DeadLetterStore;
+use crate::types::group::GroupSpec;
 use crate::types::ids::{Offset, QueueId, TopicId};
 use crate::types::name::Name;
 use crate::types::retry_settings::RetrySettings;
 
+/// The limit that a group counts against.
+pub(crate) enum Limit {
+    /// `GROUPS_MAX`.
+    Count,
+    /// The budget of definitions. Webhooks have this one, because their protocol limits their number.
+    Memory,
+}
+
+impl Limit {
+    /// Returns `None` for the groups of a dead-letter store, which are part of the group that they serve.
+    pub(crate) fn of(group: &GroupSpec) -> Option<Self> {
+        let limit = if has_dead_letter_store(&group.name) { Self::Memory } else { Self::Count };
+        (!DeadLetterStore::contains(&group.topic)).then_some(limit)
+    }
+}
+
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => _ = counts.remove(key),
+    }
+}
+
 /// All consumer groups of a shard.
 #[derive(Default)]
 pub(crate) struct Groups {
-    by_id: BTreeMap<QueueId, Group>,
-    by_topic: BTreeMap<TopicId, Vec<QueueId>>,
+    /// Boxed, because the nodes of a tree are only half full.
+    by_id: BTreeMap<QueueId, Box<Group>>,
+    by_topic: BTreeMap<TopicId, SmallVec<[QueueId; 4]>>,
+    by_name: BTreeMap<(TopicId, Name), QueueId>,
+    /// The number of each vhost's groups that count against `GROUPS_MAX`.
+    counted: BTreeMap<Name, usize>,
+    /// The number of webhooks' groups, which count against the budget of definitions instead.
+    webhooks: u64,
     /// The number of groups that use each dead-letter topic, by vhost and topic name.
     dead_letter_topics: BTreeMap<(Name, Name), usize>,
     /// Topics whose groups are dispatched once the log is durable up to the LSN.
@@ -46,14 +80,26 @@ impl Groups {
     /// Adds a newly declared or recovered group.
     pub(crate) fn insert(&mut self, stored: &GroupState) -> &mut Group {
         self.by_topic.entry(stored.topic).or_default().push(stored.id);
+        self.by_name.insert((stored.topic, stored.spec.name.clone()), stored.id);
+        match Limit::of(&stored.spec) {
+            Some(Limit::Count) => *self.counted.entry(stored.vhost.clone()).or_default() += 1,
+            Some(Limit::Memory) => self.webhooks += 1,
+            None => {}
+        }
         if let Some(topic) = stored.spec.dead_letter_topic.clone() {
             *self.dead_letter_topics.entry((stored.vhost.clone(), topic)).or_default() += 1;
         }
-        self.by_id.entry(stored.id).or_insert_with(|| Group::new(stored))
+        self.by_id.entry(stored.id).or_insert_with(|| Box::new(Group::new(stored)))
     }
 
     pub(crate) fn remove(&mut self, stored: &GroupState) {
         self.by_id.remove(&stored.id);
+        self.by_name.remove(&(stored.topic, stored.spec.name.clone()));
+        match Limit::of(&stored.spec) {
+            Some(Limit::Count) => decrement(&mut self.counted, &stored.vhost),
+            Some(Limit::Memory) => self.webhooks -= 1,
+            None => {}
+        }
         self.retry_settings.remove(&stored.id);
         self.filter_bytes -= self.filters.remove(&stored.id).map_or(0, |filter| filter.len() as u64);
         if let Some(ids) = self.by_topic.get_mut(&stored.topic) {
@@ -62,22 +108,30 @@ impl Groups {
                 self.by_topic.remove(&stored.topic);
             }
         }
-        let Some(topic) = stored.spec.dead_letter_topic.clone() else { return };
-        let key = (stored.vhost.clone(), topic);
-        if let Some(count) = self.dead_letter_topics.get_mut(&key) {
-            *count -= 1;
-            if *count == 0 {
-                self.dead_letter_topics.remove(&key);
-            }
+        if let Some(topic) = stored.spec.dead_letter_topic.clone() {
+            decrement(&mut self.dead_letter_topics, &(stored.vhost.clone(), topic));
         }
     }
 
     pub(crate) fn get(&self, id: QueueId) -> Option<&Group> {
-        self.by_id.get(&id)
+        self.by_id.get(&id).map(|group| &**group)
     }
 
     pub(crate) fn get_mut(&mut self, id: QueueId) -> Option<&mut Group> {
-        self.by_id.get_mut(&id)
+        self.by_id.get_mut(&id).map(|group| &mut **group)
+    }
+
+    pub(crate) fn find(&self, topic: TopicId, name: &Name) -> Option<QueueId> {
+        self.by_name.get(&(topic, name.clone())).copied()
+    }
+
+    /// Returns the number of a vhost's groups that count against `GROUPS_MAX`.
+    pub(crate) fn count(&self, vhost: &Name) -> usize {
+        self.counted.get(vhost).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn webhook_bytes(&self) -> u64 {
+        self.webhooks * WEBHOOK_GROUP_BYTES
     }
 
     /// Returns the filter of a filtered or ordered group, or `None` until its first member has set it.
@@ -111,7 +165,7 @@ impl Groups {
 
     /// Returns the memory of the keys of all ordered groups.
     pub(crate) fn key_bytes(&self) -> u64 {
-        self.by_id.values().map(Group::key_bytes).sum()
+        self.by_id.values().map(|group| group.key_bytes()).sum()
     }
 
     /// Returns the lowest offset of a topic that one of its groups has not settled, or `u64::MAX` without groups.
@@ -126,7 +180,7 @@ impl Groups {
     }
 
     pub(crate) fn of_topic(&self, topic: TopicId) -> &[QueueId] {
-        self.by_topic.get(&topic).map_or(&[], Vec::as_slice)
+        self.by_topic.get(&topic).map_or(&[], SmallVec::as_slice)
     }
 
     /// Whether an event is a dead letter in a dead-letter topic. Dead-lettering it again could loop.

@@ -1,6 +1,7 @@
 //! Delayed redelivery of a group's failed events.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::sticky;
 use crate::clock::Now;
@@ -71,6 +72,29 @@ impl RetryQueue {
     /// Returns whether the offset was newly inserted.
     pub(super) fn insert(&mut self, offset: u64, due_ms: u64) -> bool {
         self.by_offset.insert(offset, due_ms).is_none() && self.by_deadline.insert((due_ms, offset))
+    }
+
+    pub(super) fn first_due_ms(&self) -> Option<u64> {
+        self.by_deadline.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    /// Makes the waiting offsets of a range due, and returns their number.
+    pub(super) fn end_delays(&mut self, offsets: Range<u64>, now: Now) -> u64 {
+        let mut count = 0;
+        for (offset, due_ms) in self.by_offset.range_mut(offsets) {
+            self.by_deadline.remove(&(*due_ms, *offset));
+            *due_ms = now.mono_ms.min(*due_ms);
+            self.by_deadline.insert((*due_ms, *offset));
+            count += 1;
+        }
+        count
+    }
+
+    pub(super) fn shrink(&mut self) {
+        if self.by_offset.is_empty() {
+            self.by_offset.clear();
+            self.by_deadline.clear();
+        }
     }
 
     pub(super) fn pop_due(&mut self, now: Now) -> Option<u64> {

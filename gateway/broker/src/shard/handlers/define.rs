@@ -133,7 +133,11 @@ fn apply(
         Define::GroupRetry { topic, group, change } => {
             group::change_retry(shard, vhost, &topic, &group, change)
         }
-        Define::ReplayGroup { topic, group, from } => group::replay(shard, vhost, &topic, &group, from),
+        Define::ReplayGroup { topic, group, from, before } => {
+            group::replay(shard, vhost, &topic, &group, from, before)
+        }
+        Define::RetryNow { topic, group } => group::retry_now(shard, vhost, &topic, &group),
+        Define::Resend { topic, group, offset } => group::resend(shard, vhost, &topic, &group, offset),
     }
 }
 

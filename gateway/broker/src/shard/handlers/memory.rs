@@ -19,6 +19,7 @@ pub(super) fn definition_bytes(shard: &Shard) -> u64 {
         + shard.sessions.memory_bytes()
         + shard.queues.argument_bytes()
         + shard.groups.filter_bytes()
+        + shard.groups.webhook_bytes()
         + shard.groups.retry_settings_bytes()
         + shard.ctx.shared.arguments.bytes()
 }

@@ -101,6 +101,9 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::DeleteSession(request, reply) => session::delete(shard, &request.0, &request.1, reply),
         Command::DisownSessions(is_deleted, reply) => session::disown(shard, &is_deleted, reply),
         Command::Subscribe { vhost, request, reply } => topic::subscribe(shard, vhost, request, reply),
+        Command::WatchGroup { vhost, topic, group, watcher } => {
+            super::group::watch(shard, &vhost, &topic, &group, watcher);
+        }
         Command::Unsubscribe(watch) => shard.topics.unsubscribe(watch, &mut shard.topology),
         Command::Page(request) => topic::read_page(shard, request),
         Command::SnapshotWritten(result) => {

@@ -309,7 +309,8 @@ fn start_history(
     // An event may have been confirmed earlier in this pass, and its publisher expects to find it.
     shard.topics.release(&shard.log, &shard.topology, &shard.ctx.shared);
     let topic = resolve(shard, vhost, &query.topic)?;
-    if let Some(read) = shard.topics.replay(&shard.log).history(topic, &query) {
+    if let Some(mut read) = shard.topics.replay(&shard.log).history(topic, &query) {
+        read.events.retain(|event| !group::was_resent(shard, topic, event.origin.seq));
         return shard.bodies.readers().history(to, read);
     }
     shard.deferred_reads.check_capacity()?;

@@ -96,7 +96,9 @@ impl Model {
             Define::DeleteGroup { topic, group } => self.delete_group(topic, group),
             Define::SeekGroup { topic, group, to } => self.seek_group(topic, group, *to),
             Define::GroupRetry { .. } => panic!("the driver changes no group's retries"),
-            Define::ReplayGroup { .. } => panic!("the driver replays no group"),
+            Define::ReplayGroup { .. } | Define::RetryNow { .. } | Define::Resend { .. } => {
+                panic!("the driver has no webhook")
+            }
             Define::DeleteTopic(name) if self.state.topics.contains_key(name) => {
                 self.drop_groups_of(name);
                 self.drop_topic(name);

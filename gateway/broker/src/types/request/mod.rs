@@ -28,7 +28,7 @@ use crate::types::connection::ConnectionOptions;
 use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::event::{ConnectionEvent, SettleDetails};
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member};
-use crate::types::ids::{ConsumerId, PoolId, Seq, Token};
+use crate::types::ids::{ConsumerId, Offset, PoolId, Seq, Token};
 use crate::types::job_report::JobReport;
 use crate::types::message::{DeathReason, Dedup, Keys};
 use crate::types::name::Name;
@@ -94,6 +94,7 @@ pub enum Request {
     /// | `Topic` | [`Reply::Topic`] |
     /// | `Group`, `SeekGroup`, `ReplayGroup`, `GroupRetry` | [`Reply::Group`] |
     /// | `DeleteQueue`, `Purge`, `DeleteGroup` | [`Reply::Removed`] |
+    /// | `RetryNow`, `Resend` | [`Reply::Removed`], with the number of events that are now due |
     /// | `DeleteExchange`, `DeleteTopic`, `Bind`, `Unbind` | [`Reply::Done`] |
     Define(Define),
     /// Like `Define`, but a declaration's `durable` applies only to a new queue or exchange, so it matches an
@@ -476,6 +477,24 @@ pub enum Define {
         group: Name,
         /// The first event to deliver again.
         from: GroupStart,
+        /// The position after the last one.
+        before: GroupStart,
+    },
+    /// End the delay of a group's events that wait for a retry. They keep their attempt counts.
+    RetryNow {
+        /// The topic name.
+        topic: Name,
+        /// The group name.
+        group: Name,
+    },
+    /// Deliver one event to a webhook's group again, from its dead letters or from the topic.
+    Resend {
+        /// The topic name.
+        topic: Name,
+        /// The group name.
+        group: Name,
+        /// The offset at which the group first read the event.
+        offset: Offset,
     },
     /// Change a group's delivery limit or retry schedule.
     #[doc(hidden)]

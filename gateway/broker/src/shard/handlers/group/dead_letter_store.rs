@@ -80,6 +80,52 @@ fn original_of(topic: &TopicState, offset: u64) -> (Origin, Envelope) {
     (origin, envelope)
 }
 
+/// Returns the envelope of an event's copy in a store.
+fn stored_envelope(group: &Name, reason: DeathReason, origin: &Origin, original: Envelope) -> Envelope {
+    Envelope {
+        deaths: vec![DeadLetter::entry(group, reason, origin, original.time_ms)],
+        exchange: original.exchange,
+        keys: original.keys,
+        publisher: original.publisher,
+        persistent: true,
+        ..Envelope::default()
+    }
+}
+
+/// Returns the group and the offset of each unsettled copy of a group's event in one topic of its store.
+pub(super) fn find_copies_of(shard: &Shard, id: QueueId, offset: u64, topic: &Name) -> Vec<(QueueId, u64)> {
+    let state = shard.log.logged();
+    let holder = state.group(id).and_then(|group| find(shard, &group.vhost, topic, &group.spec.name).ok());
+    let Some(GroupView { group, topic }) = holder.and_then(|id| GroupView::new(state, id)) else {
+        return Vec::new();
+    };
+    let copies = topic.entries.iter_from(group.floor()).map(|(copy, _)| copy);
+    let copies = copies.filter(|copy| group.is_unsettled(*copy) && original_of(topic, *copy).0.seq == offset);
+    copies.map(|copy| (group.id, copy)).collect()
+}
+
+/// Copies an event of one group to the resent topic that the group `target` reads. The copy shares the stored body.
+pub(super) fn resend_event(shard: &mut Shard, (id, offset): (QueueId, u64), target: QueueId) -> Option<()> {
+    let GroupView { group, topic: source } = GroupView::new(shard.log.logged(), id)?;
+    let body = Body::At(source.entries.get(offset)?.body());
+    let (origin, original) = original_of(source, offset);
+    let envelope = stored_envelope(&group.spec.name, DeathReason::Rejected, &origin, original);
+    let envelope = Envelope { time_ms: shard.ctx.now.wall_ms, ..envelope };
+    let resent = GroupView::new(shard.log.logged(), target)?.topic;
+    let topic = resent.id;
+    let offset = Offset(resent.entries.next());
+    let lsn = shard.log.append_synced(Record::Append { topic, offset, envelope, body });
+    shard.ctx.shared.messages.count_added(1);
+    shard.groups.await_durable(topic, lsn, shard.log.open_lsn());
+    Some(())
+}
+
+/// Returns whether an offset of a topic is a dead letter that was resent before older ones, and so is not freed yet.
+pub(crate) fn was_resent(shard: &Shard, topic: &TopicState, offset: u64) -> bool {
+    let mut groups = shard.groups.of_topic(topic.id).iter().filter_map(|id| shard.log.logged().group(*id));
+    DeadLetterStore::is_dead_topic(&topic.spec.name) && groups.any(|group| !group.is_unsettled(offset))
+}
+
 /// Copies an event, whose body is cached, to the store's dead topic, or sends it again if it is there. Fails if a topic
 /// cannot be created.
 pub(super) fn append(
@@ -97,15 +143,7 @@ pub(super) fn append(
     let (origin, original) = original_of(source, offset);
     // A disabled consumer gives up on an event without trying it.
     let attempts = group.attempts(offset).saturating_add((reason != DeathReason::Disabled).into());
-    let envelope = Envelope {
-        exchange: original.exchange,
-        keys: original.keys,
-        publisher: original.publisher,
-        persistent: true,
-        attempts,
-        deaths: vec![DeadLetter::entry(&spec.name, reason, &origin, original.time_ms)],
-        ..Envelope::default()
-    };
+    let envelope = Envelope { attempts, ..stored_envelope(&spec.name, reason, &origin, original) };
 
     let is_resend = spec.topic == store.dead;
     if is_resend && !has_dead_letter_store(&spec.name) {

@@ -3,9 +3,12 @@
 //! An event that is itself a dead letter (a *nested* one) is dropped rather than moved again. A group with a
 //! [store](super::dead_letter_store) keeps such an event there, and all others if it has no dead-letter topic.
 
+use framegate_frame::{Frame, Limits};
+
 use super::bodies::load_bodies;
 use super::dead_letter_store::{self, store_of};
 use super::settlement::settle;
+use crate::access::webhook_of_group;
 use crate::invariant::Invariant as _;
 use crate::metrics::Metrics;
 use crate::record::{Body, SeqSet, Settled};
@@ -166,6 +169,12 @@ fn publish_copy(
         frame = named;
         body = None;
     }
+    if let Some(named) = with_webhook(&frame, &group_name, reason)
+        && shard.ctx.shared.check_body(&named).is_ok()
+    {
+        frame = named;
+        body = None;
+    }
     let stored_reason = if reason == DeathReason::Disabled { DeathReason::Rejected } else { reason };
     record_death(&mut envelope, &group_name, stored_reason, shard.ctx.now.wall_ms);
     envelope.exchange = Name::from_static(crate::AMQ_TOPIC);
@@ -188,4 +197,12 @@ fn publish_copy(
     shard.traces.on_dead_lettered((id, Seq(offset)), Some(reason.as_str()), &shard.ctx);
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);
     Some(Ok(()))
+}
+
+/// Names the webhook that has given up on an event, and the reason, because several can share a dead-letter topic.
+/// Returns `None` for another group, or if the frame has no room.
+fn with_webhook(frame: &Frame, group: &str, reason: DeathReason) -> Option<Frame> {
+    let attributes =
+        [("framegatewebhook", Some(webhook_of_group(group)?)), ("framegatereason", Some(reason.as_str()))];
+    frame.with_attributes(&attributes, &Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING)).ok()
 }

@@ -4,12 +4,11 @@ use framegate_storage::Lsn;
 
 use super::query::{info_reply, start_reply};
 use super::{dead_letter_store, filter, pattern, retry_settings};
-use crate::limits::GROUPS_MAX;
-use crate::record::{Record, SeqSet, Settled};
-use crate::shard::group::GroupView;
-use crate::shard::handlers::{Shard, consume, define, not_found, quota, settle, topic};
+use crate::limits::{GROUPS_MAX, WEBHOOK_GROUP_BYTES};
+use crate::record::Record;
+use crate::shard::group::Limit;
+use crate::shard::handlers::{Shard, consume, define, memory, not_found, quota, settle, topic};
 use crate::types::backlog::is_pattern;
-use crate::types::dead_letter_store::DeadLetterStore;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::{GroupSpec, GroupStart};
 use crate::types::ids::{ConnectionId, Offset, QueueId, TopicId};
@@ -21,11 +20,8 @@ pub(crate) fn find(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -> Re
     if is_pattern(topic) {
         return pattern::find(shard, vhost, topic, name).ok_or_else(|| not_found(Kind::Group, name, vhost));
     }
-    let has_name = |id: &QueueId| shard.log.logged().group(*id).is_some_and(|group| group.spec.name == *name);
     let topic = shard.topology.current().topic(vhost, topic);
-    topic
-        .and_then(|topic| shard.groups.of_topic(topic).iter().copied().find(has_name))
-        .ok_or_else(|| not_found(Kind::Group, name, vhost))
+    topic.and_then(|topic| shard.groups.find(topic, name)).ok_or_else(|| not_found(Kind::Group, name, vhost))
 }
 
 /// Creates a group, and its topic if necessary. An existing group must have an equivalent definition.
@@ -43,11 +39,12 @@ pub(crate) fn declare(
         shard.groups.retry_settings(id).admit(&spec.name, &spec.retry_settings)?;
         return Ok(info_reply(shard, id));
     }
-    // The groups of a dead-letter store are part of the group that they serve.
-    let is_counted = |spec: &GroupSpec| !DeadLetterStore::contains(&spec.topic);
-    let others = shard.log.logged().groups().filter(|group| group.vhost == *vhost && is_counted(&group.spec));
-    if others.count() >= GROUPS_MAX && is_counted(&spec) {
-        return Err(BrokerError::Limit { what: "groups per vhost", max: GROUPS_MAX as u64 });
+    match Limit::of(&spec) {
+        Some(Limit::Count) if shard.groups.count(vhost) >= GROUPS_MAX => {
+            return Err(BrokerError::Limit { what: "groups per vhost", max: GROUPS_MAX as u64 });
+        }
+        Some(Limit::Memory) => memory::admit_definition(shard, WEBHOOK_GROUP_BYTES)?,
+        _ => {}
     }
     quota::admit_group(shard, connection)?;
     retry_settings::admit(shard, &spec, &spec.retry_settings)?;
@@ -72,7 +69,7 @@ fn locate(shard: &mut Shard, topic: TopicId, start: GroupStart) -> (u64, bool) {
 }
 
 /// Like [`locate`], in the topic of a group.
-fn locate_in_group(shard: &mut Shard, id: QueueId, start: GroupStart) -> (u64, bool) {
+pub(super) fn locate_in_group(shard: &mut Shard, id: QueueId, start: GroupStart) -> (u64, bool) {
     let topic = shard.log.logged().group(id).map(|group| group.topic);
     topic.map_or((0, false), |topic| locate(shard, topic, start))
 }
@@ -176,30 +173,5 @@ pub(crate) fn seek(
         shard.consumers.remove_if_idle(holder);
     }
     shard.queues.mark_dirty(id);
-    Ok(start_reply(shard, id, is_lost))
-}
-
-/// Makes the events from `position` on unsettled, and leaves the earlier ones as they are. Like [`seek`], it revokes
-/// all leases, and each unsettled event starts again with its first attempt.
-pub(crate) fn replay(
-    shard: &mut Shard,
-    vhost: &Name,
-    topic: &Name,
-    name: &Name,
-    position: GroupStart,
-) -> Result<Reply, BrokerError> {
-    let id = find(shard, vhost, topic, name)?;
-    let (from, is_lost) = locate_in_group(shard, id, position);
-    let Some(view) = GroupView::new(shard.log.logged(), id) else { return Ok(Reply::Done) };
-    let floor = from.min(view.group.floor());
-    let mut offsets = SeqSet::default();
-    for (first, len) in view.group.settled().to_seqs().runs().iter().filter(|(first, _)| *first < from) {
-        offsets.push_run(*first, (*len).min(from - first));
-    }
-    // Both records are in one block, and 0.1.4 can read them.
-    seek(shard, vhost, topic, name, GroupStart::Offset(Offset(floor)))?;
-    if !offsets.is_empty() {
-        shard.log.append(Record::SettleGroup { id, outcome: Settled::Acked, offsets });
-    }
     Ok(start_reply(shard, id, is_lost))
 }

@@ -30,6 +30,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
         return;
     };
     group.advance_past_failures(stored);
+    group.wake_if_ready(&shard.log, &shard.ctx);
     group.expire_members(&shard.consumers, &mut shard.ctx);
     let is_load_balanced = group.is_load_balanced();
     let share_next = group.members_share_next();

@@ -1,5 +1,7 @@
 //! Adds consumers and pulls to a group, and removes them.
 
+use tokio::sync::oneshot;
+
 use super::definition::find;
 use super::filter;
 use crate::shard::handlers::{Shard, consume, pull, reply};
@@ -61,6 +63,23 @@ fn default_lease_ms(shard: &Shard, id: QueueId) -> Option<u64> {
 pub(crate) fn join(shard: &mut Shard, id: QueueId, key: ConsumerKey, member: Member) {
     let recipient = shard.consumers.recipient(key);
     if shard.groups.get_mut(id).is_some_and(|group| group.join(key, recipient, member, shard.ctx.now)) {
+        shard.queues.mark_dirty(id);
+    }
+}
+
+/// Keeps `watcher` until the group has an event for a member, or is deleted.
+pub(crate) fn watch(
+    shard: &mut Shard,
+    vhost: &Name,
+    topic: &Name,
+    name: &Name,
+    watcher: oneshot::Sender<()>,
+) {
+    let Ok(id) = find(shard, vhost, topic, name) else { return };
+    if let Some(group) = shard.groups.get_mut(id) {
+        group.watch(watcher);
+        shard.bodies.shrink(id);
+        shard.consumers.shrink(id);
         shard.queues.mark_dirty(id);
     }
 }

@@ -34,9 +34,9 @@ pub(crate) fn backlogs_of<'a>(shard: &'a Shard, vhost: &Name, topic: &Name) -> V
 pub(super) fn find(shard: &Shard, vhost: &Name, pattern: &Name, name: &Name) -> Option<QueueId> {
     // A pattern matches its own text.
     let backlogs = backlogs_of(shard, vhost, pattern);
-    let ids = backlogs.iter().flat_map(|backlog| shard.groups.of_topic(backlog.id));
-    ids.filter_map(|id| shard.log.logged().group(*id))
-        .find(|group| group.spec.name == *name && source_of(shard, group) == *pattern)
+    let ids = backlogs.iter().filter_map(|backlog| shard.groups.find(backlog.id, name));
+    ids.filter_map(|id| shard.log.logged().group(id))
+        .find(|group| source_of(shard, group) == *pattern)
         .map(|group| group.id)
 }
 

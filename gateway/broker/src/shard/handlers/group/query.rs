@@ -67,6 +67,7 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
         lag: shard.log.message_count(id),
         unacked: shard.queues.get(id)?.leased(),
         waiting: group.retry_count(),
+        next_retry_ms: group.next_retry_ms(shard.ctx.now),
         paused: group.is_paused(stored, shard.ctx.shared.is_index_full()),
         blocked: group.blocked_keys(stored, shard.ctx.now),
         counts: stored.counts,

@@ -1,29 +1,21 @@
-//! Delivers the events of a consumer group to a webhook.
-//!
-//! The group stores the position, the attempt counts and the retry deadlines. Each webhook has its own worker
-//! and broker connection, so a slow receiver delays no other.
+//! The life of a [`Worker`] on one broker connection: it joins its groups, sends their events and settles them.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::internal::{DeadLetter, DeliveryOrder, RemovalWatcher};
 use framegate_broker::{
-    BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Fetch, Filter,
-    GroupSpec, Lease, Member, Outbox, Outcome, Position, Reply, Request, RequestId, Role, Settle,
+    BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Fetch, GroupSpec,
+    Lease, Outbox, Outcome, Position, Publish, Reply, Request, RequestId, Settle,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::time::{Instant, sleep_until};
 
-use super::batch::Batching;
-use super::endpoint::{Attempt, Endpoint, Payload, random};
-use super::owner::OwnerAccess;
-use super::retry::{RetryPolicy, Verdict};
-use super::schedule::{End, Schedule, Step};
-use super::signature::Signature;
-use super::throttle::Throttle;
-use crate::Client;
+use super::{Completion, Handler, Report, Worker};
+use crate::webhook::endpoint::{Attempt, random};
+use crate::webhook::retry::Verdict;
+use crate::webhook::schedule::{Schedule, Step};
+use crate::webhook::throttle::Throttle;
 
 const CONSUMER: ConsumerId = ConsumerId(1);
 const SECOND_CONSUMER: ConsumerId = ConsumerId(2);
@@ -31,271 +23,18 @@ const SECOND_CONSUMER: ConsumerId = ConsumerId(2);
 const NEWEST: ConsumerId = ConsumerId(3);
 const DEFINE: RequestId = RequestId(1);
 const CONSUME: RequestId = RequestId(2);
-const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// The events that a disabled worker handles at once.
-const DISABLED_PREFETCH: u32 = 256;
-/// The shortest time between two warnings about the failed requests of one webhook.
+const RECORD: RequestId = RequestId(3);
+const LEAVE: RequestId = RequestId(4);
+/// The shortest time between two warnings about one webhook.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The protocol-specific part of a [`Worker`].
-pub trait Handler: Send + Sync {
-    /// Encodes an event, or returns `None` if the format cannot represent it.
-    fn encode(&self, delivery: &Delivery) -> Option<Payload>;
-
-    /// Returns the signature for the next request.
-    fn signature(&self) -> Signature;
-
-    /// Returns whether to send an event. Other events are acknowledged without a request.
-    fn accepts(&self, _delivery: &Delivery) -> bool {
-        true
-    }
-
-    /// Returns a filter that is equivalent to [`accepts`](Self::accepts), so that the broker dead-letters no other
-    /// events when they reach the topic's age limit.
-    fn filter(&self) -> Option<Arc<dyn Filter>> {
-        None
-    }
-
-    /// Returns whether an event is too old to be retried.
-    fn is_expired(&self, _delivery: &Delivery) -> bool {
-        false
-    }
-
-    /// Returns how to settle an event that gets no further attempt.
-    fn give_up(&self, _reason: DeathReason) -> Outcome {
-        Outcome::Reject
-    }
-
-    /// Observes the start of a request.
-    fn on_request(&self) {}
-
-    /// Observes the time until the next attempt while the sender is paused, and `None` when it no longer is.
-    fn on_pause(&self, _remaining: Option<Duration>) {}
-
-    /// Observes a completed request. `Break` stops the worker once the requests in flight have completed.
-    fn on_report(&self, _report: &Report<'_>) -> ControlFlow<()> {
-        ControlFlow::Continue(())
-    }
-}
-
-/// A completed request and its consequences.
-#[non_exhaustive]
-pub struct Report<'a> {
-    /// The id of the payload.
-    pub id: &'a str,
-    /// The result of the request.
-    pub attempt: &'a Attempt,
-    /// The events in the request.
-    pub deliveries: &'a [Delivery],
-    /// How each event is settled. Empty if a failed batch is resent as single events.
-    pub outcomes: &'a [Outcome],
-    /// Whether the request failed and the throttle now delays further requests.
-    pub is_throttled: bool,
-    /// How long all requests have been failing. Zero without a throttle.
-    pub failing_for: Duration,
-}
-
-/// A consumer group member that posts each event to an [`Endpoint`].
-#[must_use]
-pub struct Worker<H> {
-    group: GroupSpec,
-    second_group: Option<GroupSpec>,
-    endpoint: Endpoint,
-    policy: RetryPolicy,
-    handler: H,
-    concurrency: u32,
-    batching: Option<Batching>,
-    throttle: Option<Throttle>,
-    access: Option<OwnerAccess>,
-    accepts_existing_group: bool,
-    /// Whether deliveries count against the flow-control window until they are settled.
-    limits_bytes: bool,
-    is_disabled: bool,
-}
-
-impl<H: Handler> Worker<H> {
-    /// Creates a worker that sends one event at a time.
-    pub fn new(group: GroupSpec, endpoint: Endpoint, policy: RetryPolicy, handler: H) -> Self {
-        Self {
-            group,
-            second_group: None,
-            endpoint,
-            policy,
-            handler,
-            concurrency: 1,
-            batching: None,
-            throttle: None,
-            access: None,
-            accepts_existing_group: false,
-            limits_bytes: false,
-            is_disabled: false,
-        }
-    }
-
-    /// Sets the maximum number of requests in flight.
-    pub fn concurrency(self, requests: u32) -> Self {
-        Self { concurrency: requests.max(1), ..self }
-    }
-
-    /// Sends several events per request.
-    pub fn batching(self, batching: Batching) -> Self {
-        Self { batching: Some(batching), ..self }
-    }
-
-    /// Paces requests, pauses them while the receiver is unavailable, and lets new events overtake failing ones.
-    ///
-    /// With a throttle, `Retry-After` delays all requests. Without one, it delays only the failed event.
-    pub fn throttle(self, throttle: Throttle) -> Self {
-        Self { throttle: Some(throttle), ..self }
-    }
-
-    /// Also limits unsettled events to the connection's flow-control window.
-    ///
-    /// This bounds the memory of large batches, but reduces the concurrency for large events.
-    pub fn limit_unsettled_bytes(self) -> Self {
-        Self { limits_bytes: true, ..self }
-    }
-
-    /// Delivers only while the owner has access. Meanwhile, the group keeps the events.
-    pub fn owned_by(self, access: OwnerAccess) -> Self {
-        Self { access: Some(access), ..self }
-    }
-
-    /// Joins an existing group even if the broker rejects this worker's definition of it.
-    pub fn accept_existing_group(self) -> Self {
-        Self { accepts_existing_group: true, ..self }
-    }
-
-    /// Also delivers the events of a second group, within the same limits on requests.
-    pub fn also_consume(self, group: GroupSpec) -> Self {
-        Self { second_group: Some(group), ..self }
-    }
-
-    /// Sends no request, and [gives up](Handler::give_up) on each event instead.
-    pub fn disabled(self) -> Self {
-        Self { is_disabled: true, concurrency: DISABLED_PREFETCH, batching: None, ..self }
-    }
-
-    /// Delivers events until the broker stops, or until `cancel` is set or its sender is dropped.
-    ///
-    /// `label` names the connection, and `shutdown` is the server's shutdown signal. Requests in flight are
-    /// completed and settled first. Dropping the future aborts them, and their events are redelivered.
-    pub async fn run(
-        mut self,
-        client: Client,
-        label: String,
-        mut cancel: watch::Receiver<bool>,
-        mut shutdown: watch::Receiver<bool>,
-    ) {
-        let client = Client { principal: client.principal.with_protocol("webhook"), ..client };
-        let mut throttle = self.throttle.take();
-        let order = if throttle.is_some() { DeliveryOrder::RetriesLast } else { DeliveryOrder::Oldest };
-        loop {
-            if let Some(access) = &self.access {
-                tokio::select! {
-                    biased;
-                    () = access.granted() => {}
-                    () = signaled(&mut cancel) => return,
-                    () = signaled(&mut shutdown) => return,
-                }
-            }
-            let revoked = async {
-                match &self.access {
-                    Some(access) => access.revoked().await,
-                    None => std::future::pending().await,
-                }
-            };
-            let session = async {
-                let (connection, outbox) =
-                    client.broker.connect(&client.principal, &client.vhost, &label, Role::Internal)?;
-                let removals = client.broker.watch_removals();
-                connection.submit(self.join_requests(order)).await?;
-                let session = Session {
-                    worker: &self,
-                    label: &label,
-                    warned_at: None,
-                    connection,
-                    last_request: CONSUME,
-                    fetch: None,
-                    schedule: Schedule::new(throttle.as_mut(), self.batching, self.concurrency),
-                    next_attempt: None,
-                    removals,
-                    state: State::Running,
-                };
-                session.run(outbox, &mut cancel, &mut shutdown).await
-            };
-            let result = tokio::select! {
-                biased;
-                () = revoked => continue,
-                result = session => result,
-            };
-            match result {
-                Ok(Exit::Finished) | Err(BrokerError::Stopping | BrokerError::StorageFailed) => return,
-                Ok(Exit::Rejoin) => {}
-                Err(error) => tracing::warn!(webhook = label, %error, "failed to consume events; retrying"),
-            }
-            tokio::select! {
-                () = sleep(RECONNECT_DELAY) => {}
-                () = signaled(&mut cancel) => return,
-            }
-        }
-    }
-
-    /// Returns the requests that define and join the group. The group is defined on every join, because
-    /// deleting its topic also deletes it.
-    fn join_requests(&self, order: DeliveryOrder) -> Vec<(RequestId, Request)> {
-        let prefetch =
-            self.concurrency.saturating_mul(self.batching.map_or(1, |batching| batching.events_max));
-        let join = |(consumer, group): (ConsumerId, &GroupSpec)| {
-            let consume = Consume { prefetch: Some(prefetch), ..Consume::new(consumer, group.topic.clone()) };
-            let member = self.member(group, order);
-            [
-                (DEFINE, Request::Define(Define::Group(group.clone()))),
-                (CONSUME, Request::ConsumeGroup(consume, member)),
-            ]
-        };
-        let second = self.second_group.as_ref().map(|group| (SECOND_CONSUMER, group));
-        [(CONSUMER, &self.group)].into_iter().chain(second).flat_map(join).collect()
-    }
-
-    fn member(&self, group: &GroupSpec, order: DeliveryOrder) -> Member {
-        // The second group's events have passed the filter already.
-        let filter = self.handler.filter().filter(|_| group.topic == self.group.topic);
-        Member { filter, order, ..Member::of(group.name.clone()) }
-    }
-
-    async fn send(&self, end: End, mut deliveries: Vec<Delivery>) -> Completion {
-        let mut payloads = Vec::with_capacity(deliveries.len());
-        let unencodable = deliveries
-            .extract_if(.., |delivery| {
-                self.handler.encode(delivery).map(|payload| payloads.push(payload)).is_none()
-            })
-            .collect();
-        let payload = match self.batching {
-            Some(batching) if !payloads.is_empty() => Some((batching.combine)(&deliveries, &payloads)),
-            _ => payloads.pop(),
-        };
-        let Some(payload) = payload else {
-            return Completion { end, deliveries, unencodable, request: None };
-        };
-        self.handler.on_request();
-        let attempt = self.endpoint.attempt(&payload, &self.handler.signature(), &self.policy).await;
-        Completion { end, deliveries, unencodable, request: Some((payload.id, attempt)) }
-    }
-}
-
-/// The result of sending one batch.
-struct Completion {
-    end: End,
-    deliveries: Vec<Delivery>,
-    unencodable: Vec<Delivery>,
-    /// The payload id and the result, unless no event could be encoded.
-    request: Option<(String, Attempt)>,
-}
+/// How long an idle worker waits for its next event, with a permit and without one.
+const IDLE_LONG: Duration = Duration::from_secs(15);
+const IDLE_SHORT: Duration = Duration::from_millis(100);
 
 /// Why a session ended. After `Rejoin`, the worker defines the group again and rejoins it.
-enum Exit {
+pub(super) enum Exit {
     Finished,
+    Idle,
     Rejoin,
 }
 
@@ -309,7 +48,7 @@ enum State {
 }
 
 /// A worker's state for one broker connection.
-struct Session<'a, H> {
+pub(super) struct Session<'a, H> {
     worker: &'a Worker<H>,
     label: &'a str,
     warned_at: Option<Instant>,
@@ -324,14 +63,83 @@ struct Session<'a, H> {
     state: State,
 }
 
-impl<H: Handler> Session<'_, H> {
-    async fn run(
+/// The wait of a worker that has no events.
+struct Idle<'a> {
+    until: Instant,
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> Idle<'a> {
+    fn start(idle_workers: &'a Semaphore) -> Self {
+        let permit = idle_workers.try_acquire().ok();
+        Self {
+            until: Instant::now() + if permit.is_some() { IDLE_LONG } else { IDLE_SHORT },
+            _permit: permit,
+        }
+    }
+}
+
+impl<'a, H: Handler> Session<'a, H> {
+    pub(super) fn new(
+        worker: &'a Worker<H>,
+        label: &'a str,
+        connection: Connection,
+        removals: RemovalWatcher,
+        throttle: Option<&'a mut Throttle>,
+    ) -> Self {
+        Self {
+            worker,
+            label,
+            warned_at: None,
+            connection,
+            last_request: LEAVE,
+            fetch: None,
+            schedule: Schedule::new(throttle, worker.batching, worker.concurrency),
+            next_attempt: None,
+            removals,
+            state: State::Running,
+        }
+    }
+
+    /// Defines and joins the groups. They are defined on every join, because deleting a topic also deletes its groups.
+    pub(super) fn join(
+        &self,
+        order: DeliveryOrder,
+    ) -> impl Future<Output = Result<(), BrokerError>> + use<'_, 'a, H> {
+        let Worker { concurrency, batching, group, second_group, .. } = self.worker;
+        let prefetch = concurrency.saturating_mul(batching.map_or(1, |batching| batching.events_max));
+        let join = |(consumer, group): (ConsumerId, &GroupSpec)| {
+            let consume = Consume { prefetch: Some(prefetch), ..Consume::new(consumer, group.topic.clone()) };
+            let member = self.worker.member(group, order);
+            [
+                (DEFINE, Request::Define(Define::Group(group.clone()))),
+                (CONSUME, Request::ConsumeGroup(consume, member)),
+            ]
+        };
+        let second = second_group.as_ref().map(|group| (SECOND_CONSUMER, group));
+        self.connection.submit([(CONSUMER, group)].into_iter().chain(second).flat_map(join).collect())
+    }
+
+    /// Returns the unsent events, including those that are on their way here, without using one of their attempts.
+    async fn leave(self, exit: Exit) -> Result<Exit, BrokerError> {
+        let consumers =
+            [CONSUMER].into_iter().chain(self.worker.second_group.as_ref().map(|_| SECOND_CONSUMER));
+        let releases = consumers.clone().chain([NEWEST]).map(Request::Release);
+        let requests = consumers.map(Request::Cancel).chain(releases);
+        self.connection.submit(requests.map(|request| (LEAVE, request)).collect()).await?;
+        Ok(exit)
+    }
+
+    /// Without `idle_workers`, the session never ends for lack of events.
+    pub(super) async fn run(
         mut self,
         mut outbox: Outbox,
         cancel: &mut watch::Receiver<bool>,
         shutdown: &mut watch::Receiver<bool>,
+        idle_workers: Option<&Semaphore>,
     ) -> Result<Exit, BrokerError> {
         let mut in_flight = FuturesUnordered::new();
+        let mut idle: Option<Idle<'_>> = None;
         loop {
             self.drop_removed().await?;
             let wake_at = loop {
@@ -339,7 +147,7 @@ impl<H: Handler> Session<'_, H> {
                     break None;
                 }
                 let now = Instant::now();
-                match self.schedule.next(now) {
+                match self.schedule.next(now, self.worker.endpoint.is_short_of_connections()) {
                     Step::Send(end, batch) => in_flight.push(self.worker.send(end, batch)),
                     Step::FetchNewest => self.fetch_newest().await?,
                     Step::Wait(deadline) => {
@@ -349,8 +157,16 @@ impl<H: Handler> Session<'_, H> {
                 }
             };
             if self.state == State::Draining && in_flight.is_empty() {
-                return Ok(Exit::Finished);
+                return self.leave(Exit::Finished).await;
             }
+            let idle_workers =
+                idle_workers.filter(|_| self.state == State::Running && self.schedule.is_idle());
+            idle = idle_workers.map(|permits| idle.take().unwrap_or_else(|| Idle::start(permits)));
+            let idle_until = idle.as_ref().map(|idle| idle.until);
+            if idle_until.is_some_and(|until| until <= Instant::now()) {
+                return self.leave(Exit::Idle).await;
+            }
+            let wake_at = wake_at.into_iter().chain(idle_until).min();
             tokio::select! {
                 // Shutdown may also drop the sender of `cancel`, and must take precedence.
                 biased;
@@ -374,6 +190,20 @@ impl<H: Handler> Session<'_, H> {
             self.settle(&removed, std::iter::repeat(Outcome::Ack)).await?;
         }
         Ok(())
+    }
+
+    fn may_warn(&mut self) -> bool {
+        let is_due = self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            self.warned_at = Some(Instant::now());
+        }
+        is_due
+    }
+
+    fn warn_of_unrecorded(&mut self, error: &BrokerError) {
+        if self.may_warn() {
+            tracing::warn!(webhook = self.label, %error, "failed to publish a webhook's attempt");
+        }
     }
 
     fn report_pause(&mut self, now: Instant) {
@@ -432,6 +262,7 @@ impl<H: Handler> Session<'_, H> {
             match effect {
                 Effect::Reply(DEFINE, Err(_)) if self.worker.accepts_existing_group => {}
                 Effect::Reply(DEFINE | CONSUME, Err(error)) => return Err(error),
+                Effect::Reply(RECORD, Err(error)) => self.warn_of_unrecorded(&error),
                 Effect::Delivery(delivery) if self.worker.handler.accepts(&delivery) => {
                     if self.worker.is_disabled {
                         abandoned.push(delivery);
@@ -465,9 +296,8 @@ impl<H: Handler> Session<'_, H> {
         let Some((id, attempt)) = request else { return Ok(()) };
 
         if let Some(error) = attempt.error()
-            && self.warned_at.is_none_or(|at| now - at >= WARNING_INTERVAL)
+            && self.may_warn()
         {
-            self.warned_at = Some(now);
             tracing::warn!(webhook = self.label, error, verdict = ?attempt.verdict, "webhook request failed");
         }
         let failing_since = self.schedule.throttle().and_then(Throttle::failing_since);
@@ -483,6 +313,12 @@ impl<H: Handler> Session<'_, H> {
         };
         if self.worker.handler.on_report(&report).is_break() && self.state == State::Running {
             self.state = State::Draining;
+        }
+        // An alarm refuses these instead of delaying the settlement, which may be what ends the alarm.
+        let record = |publish| (RECORD, Request::Publish(Publish { refuse_held: true, ..publish }));
+        let records: Vec<_> = self.worker.handler.record(&report).into_iter().map(record).collect();
+        if !records.is_empty() {
+            self.connection.submit(records).await?;
         }
         if must_split {
             self.schedule.backlog.resend_individually(deliveries);
@@ -564,6 +400,6 @@ fn requeue(delay: Option<Duration>) -> Outcome {
 }
 
 /// Completes when the flag is set or its sender is dropped.
-async fn signaled(flag: &mut watch::Receiver<bool>) {
+pub(super) async fn signaled(flag: &mut watch::Receiver<bool>) {
     drop(flag.wait_for(|is_set| *is_set).await);
 }
