@@ -11,6 +11,7 @@ pub use crate::driver::{
 };
 pub use crate::group::{WantedGroup, parse_distribution};
 pub use crate::http::endpoints::{Endpoint, Endpoints};
+pub use crate::http::erasure::erase_topics;
 pub use crate::http::link_leases::LinkLeases;
 pub use crate::http::listener::ListenerInfo;
 pub use crate::http::long_poll::EndOfInput;

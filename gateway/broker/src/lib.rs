@@ -36,6 +36,7 @@ mod inspect;
 pub mod internal {
     pub use crate::access::{Action, HIDDEN_NAME, Trust};
     pub use crate::handle::DeadLetters;
+    pub use crate::handle::TopicEraser;
     pub use crate::runtime::time_slice::{TIME_SLICE, share_core};
     pub use crate::types::backlog::is_pattern;
     pub use crate::types::dead_letter_store::{DeadLetter, DeadLetterStore, StoredDeadLetters};
@@ -47,6 +48,7 @@ pub mod internal {
     pub use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
     pub use crate::types::retry_settings::{RetryChange, RetrySettings};
     pub use crate::types::targets::KeptRoute;
+    pub use crate::types::topic_erasure::Erased;
 }
 mod invariant;
 pub mod json;

@@ -123,6 +123,10 @@ pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const REMOVAL_OFFSETS_MAX: usize = 1000;
 /// Internal: the number of removals that apply to the events which a stalled subscriber has already taken.
 pub(crate) const REMOVALS_REMEMBERED_MAX: usize = 64;
+/// Internal: the topics that one slice of an erasure by pattern deletes.
+pub(crate) const ERASURE_SLICE_TOPICS_MAX: usize = 8;
+/// Internal: the messages that such a slice examines.
+pub(crate) const ERASURE_SLICE_MESSAGES_MAX: usize = 512;
 /// Internal: the number of removals that wait for a mirror or a webhook.
 pub(crate) const REMOVALS_UNSENT_MAX: usize = 256;
 /// Maximum number of leaves that wait for `presence.leave_delay_ms`, per shard. Further ones take effect at once.

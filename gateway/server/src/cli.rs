@@ -71,6 +71,9 @@ pub(crate) struct ServeArgs {
     /// Address of a listener, or `off`; port 0 picks a free port. May be repeated.
     #[arg(long, value_name = "NAME=ADDR", value_parser = listen)]
     pub(crate) listen: Vec<(String, String)>,
+    /// Like --listen, and turns off every listener that no flag names.
+    #[arg(long, value_name = "NAME=ADDR", value_parser = listen)]
+    pub(crate) listen_only: Vec<(String, String)>,
     /// Writes {"name":"addr",...} once every listener is bound.
     #[arg(long, value_name = "FILE")]
     pub(crate) ports_file: Option<PathBuf>,
@@ -92,6 +95,7 @@ impl ServeArgs {
             data_dir: self.data_dir.clone(),
             definitions: self.definitions.clone(),
             listen: self.listen.clone(),
+            listen_only: self.listen_only.clone(),
             allow_anonymous: self.allow_anonymous,
             log: self.log.map(|level| level.as_str().to_owned()),
         }

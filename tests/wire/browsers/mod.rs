@@ -25,6 +25,7 @@ mod removals;
 mod renewal;
 mod slow_links;
 mod streams;
+mod tenants;
 mod tokens;
 mod topics;
 mod trace_details;

@@ -15,7 +15,7 @@ use super::presence::{options, token};
 use crate::webhooks::subscriptions::ALLOW_LOOPBACK;
 
 /// Shortens the time between the steps of an erasure.
-const QUICK_ERASURE: &str = "[limits]\nsnapshot_every_ms = 500\n";
+pub(super) const QUICK_ERASURE: &str = "[limits]\nsnapshot_every_ms = 500\n";
 
 fn publish(gateway: &Gateway, texts: &[&str]) {
     for text in texts {
@@ -36,7 +36,7 @@ fn history(gateway: &Gateway) -> Value {
 }
 
 /// Returns the data of a stream's events before `"end"`. A loss notice fails the test.
-fn read_stream(gateway: &Gateway, query: &str) -> Vec<Value> {
+pub(super) fn read_stream(gateway: &Gateway, query: &str) -> Vec<Value> {
     let mut stream = gateway.http().subscribe(query);
     assert_ne!(stream.header("x-framegate-resume"), Some("gap"), "{query}");
     let mut texts = Vec::new();
@@ -52,7 +52,7 @@ fn read_stream(gateway: &Gateway, query: &str) -> Vec<Value> {
     }
 }
 
-fn has_text(path: &Path, text: &str) -> bool {
+pub(super) fn has_text(path: &Path, text: &str) -> bool {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().any(|entry| has_text(&entry.path(), text)),
         Err(_) => fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text)),

@@ -27,7 +27,7 @@ use super::{Admin, ApiResult, Json, name};
 
 pub(super) fn routes() -> Router {
     Router::new()
-        .route("/topics", get(list).post(declare))
+        .route("/topics", get(list).post(declare).delete(erase))
         .route("/topics/{name}", get(show).patch(set_retention).delete(remove))
 }
 
@@ -120,6 +120,13 @@ async fn set_retention(admin: Admin, Path(topic): Path<String>, bytes: Bytes) ->
     }
     vhost.set_retention(&topic, age_ms_max, bytes_max).await?;
     Ok(Json::ok(vhost.topic(&topic).await?))
+}
+
+async fn erase(admin: Admin) -> ApiResult {
+    let vhost = admin.vhost()?;
+    let missing = || Error::bad_request("expected the parameter pattern, such as tenants.acme.%23");
+    let pattern = admin.query.get("pattern").ok_or_else(missing)?;
+    Ok(Json::ok(vhost.erase_topics(pattern).await?))
 }
 
 async fn remove(admin: Admin, Path(topic): Path<String>) -> ApiResult {

@@ -14,6 +14,7 @@ mod decompress;
 mod direct;
 pub(crate) mod endpoints;
 mod engine;
+pub(crate) mod erasure;
 mod error;
 mod json_body;
 mod leases;

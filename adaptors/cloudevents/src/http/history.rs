@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use framegate_adaptor_api::Client;
-use framegate_adaptor_api::internal::task;
+use framegate_adaptor_api::internal::{erase_topics, task};
 use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{HISTORY_BYTES_MAX, REMOVAL_OFFSETS_MAX};
 use framegate_broker::{BrokerError, FeedEvent, GroupStart, History, HistoryQuery, Name, Offset};
@@ -160,6 +160,14 @@ pub(crate) async fn remove(client: &Client, topic: &str, query: &Query) -> Resul
     });
     let removed = removed.await.map_err(|_| BrokerError::Stopping)??;
     Ok(json!({"removed": removed}))
+}
+
+/// Erases and deletes the topics that match the parameter `pattern`.
+pub(crate) async fn erase(client: &Client, query: &Query) -> Result<Value, Problem> {
+    let missing =
+        || Problem::at(Location::Query("pattern"), "is missing: expected one such as tenants.acme.%23");
+    let pattern = query.get("pattern").ok_or_else(missing)?;
+    Ok(json!(erase_topics(client, pattern).await?))
 }
 
 fn read_offsets(query: &Query) -> Result<Vec<Offset>, Problem> {

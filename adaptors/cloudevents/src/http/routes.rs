@@ -249,6 +249,7 @@ async fn dispatch(
         Action::RemoveHistory => {
             Ok(json_response(StatusCode::OK, &history::remove(&client, name, query).await?))
         }
+        Action::EraseTopics => Ok(json_response(StatusCode::OK, &history::erase(&client, query).await?)),
         Action::Settle => Ok(json_response(StatusCode::OK, &acks::settle_all(&client, codec, &body).await?)),
         Action::Jobs(action) => {
             Box::pin(jobs::serve(context, &client, action, route, name, query, request)).await

@@ -22,6 +22,8 @@ pub(crate) enum Action {
     Cursor,
     /// Removes events from a topic.
     RemoveHistory,
+    /// Erases and deletes the topics that match a pattern.
+    EraseTopics,
     Settle,
     Jobs(JobAction),
     Stream,
@@ -98,6 +100,7 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
         ],
     },
     Resource { path: "/v1/exchanges/{*exchange}/events", actions: &[("POST", Action::PublishToExchange)] },
+    Resource { path: "/v1/topics", actions: &[("DELETE", Action::EraseTopics)] },
     Resource { path: "/v1/events", actions: &[("POST", Action::PublishBySubject)] },
     Resource { path: "/v1/acks", actions: &[("POST", Action::Settle)] },
     Resource { path: "/v1/sse", actions: &[("GET", Action::Stream), ("HEAD", Action::StreamHead)] },

@@ -138,6 +138,7 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             .error_responses("Refused", COMMON_ERRORS)
             .error_responses("Refused", &[404]),
         Action::RemoveHistory => remove_history(),
+        Action::EraseTopics => erase_topics(),
         Action::Settle => Operation::new("settle", "Settles deliveries from polls and streams")
             .body(true, [(JSON, schema("Settle"))])
             .response(200, "The number of settled deliveries and the unknown ids", [(JSON, settled())])
@@ -299,6 +300,17 @@ fn remove_history() -> Operation {
             json!({"type": "boolean"}),
         )
         .response(200, "The number of removed events", [(JSON, removed)])
+        .error_responses("Refused", COMMON_ERRORS)
+        .error_responses("Refused", &[404])
+}
+
+fn erase_topics() -> Operation {
+    let count = json!({"type": "integer", "minimum": 0});
+    let erased = closed(&["topics", "events"], json!({"topics": count, "events": count}));
+    Operation::new("eraseTopics", "Erases and deletes the topics that match a pattern")
+        .description("Needs `configure` on every topic that the pattern can match. Also removes the retained messages, and the copies and dead letters that groups, webhooks, routes and sessions keep.")
+        .required_query("pattern", "A topic pattern, such as `tenants.acme.#`", schemas::name())
+        .response(200, "The numbers of deleted topics and of their events", [(JSON, erased)])
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404])
 }

@@ -26,7 +26,9 @@ pub(crate) use forwarding::Forwarding;
 pub(crate) use identity::identify_jobs;
 pub(crate) use publish::{Address, RoutedPublish, check_kept_route, resolve_external, resolve_publish};
 pub(crate) use repeat::RepeatedRoute;
-pub(crate) use request::{authorize, authorize_removal, check_without_arguments, filter_error, filter_list};
+pub(crate) use request::{
+    authorize, authorize_erasure, authorize_removal, check_without_arguments, filter_error, filter_list,
+};
 pub(crate) use route::{authorize_route_task, check_route_endpoint};
 pub(crate) use session::{authorize_session, check_retained, retain};
 pub(crate) use subscription::AuthorizedSubscribe;

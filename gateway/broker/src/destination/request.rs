@@ -1,5 +1,7 @@
 //! Permission checks for requests, and filters for lists.
 
+use std::sync::{Arc, Mutex};
+
 use super::Authorized;
 use super::creation::restrict_queue;
 use super::forwarding::Forwarding;
@@ -16,6 +18,7 @@ use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::reply_address::CONNECTION_REPLY_PREFIX;
 use crate::types::request::{Consume, Define, Fetch, Query, Reply, Request};
+use crate::types::topic_erasure::TopicErasure;
 
 fn is_visible(principal: &Principal, kind: Kind, name: &str, vhost: &str) -> bool {
     (kind == Kind::Exchange && is_predeclared(name)) || principal.may_see(kind, name, vhost)
@@ -124,6 +127,16 @@ pub(crate) fn authorize_removal(
         });
     }
     Ok(Authorized(removal))
+}
+
+/// Checks the erasure of a pattern's topics, which needs `configure` on every name that the pattern can match.
+pub(crate) fn authorize_erasure(
+    principal: &Principal,
+    vhost: &Name,
+    pattern: &Name,
+) -> Result<Authorized<Arc<Mutex<TopicErasure>>>, BrokerError> {
+    principal.authorize(Action::UseGroupTopic(Access::Configure, pattern), vhost)?;
+    Ok(Authorized(Arc::new(Mutex::new(TopicErasure::new(pattern.clone())))))
 }
 
 /// Returns `NotFound` for a refused request that looks for a queue where there is none, if the user's scopes

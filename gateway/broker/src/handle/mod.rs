@@ -66,6 +66,7 @@ use crate::types::request::{Reply, Request};
 pub use admin::Admin;
 pub use connection::{Connection, Outbox, Role};
 pub use follower::Follower;
+pub use history::TopicEraser;
 pub use kv::KvStore;
 pub use kv_replica::KvReplica;
 pub use memory::PublishCheck;

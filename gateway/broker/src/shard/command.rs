@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::Thread;
 
 use arc_swap::ArcSwap;
@@ -39,6 +39,7 @@ use crate::types::route::RouteTask;
 use crate::types::session::{SessionPage, SessionRequest, SessionSpec, SessionTotals};
 use crate::types::session_store::Eviction;
 use crate::types::statistics::{ConsumerInfo, QueueStats, Statistics, TopicStats};
+use crate::types::topic_erasure::TopicErasure;
 
 /// The sending half of a one-off reply.
 pub(crate) type ReplyTo<T = Reply> = oneshot::Sender<Result<T, BrokerError>>;
@@ -292,6 +293,8 @@ pub(crate) enum Task {
     Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>, Verdicts),
     Route(Authorized<RouteTask>),
     RemoveEvents(Authorized<EventRemoval>),
+    /// Runs one slice. The caller reads the progress when it has the reply.
+    EraseTopics(Authorized<Arc<Mutex<TopicErasure>>>),
     /// A settlement by token. Only the shard knows the token's queue, on which the principal needs a permission.
     SettleToken(Token, Authorized<Request>, Box<Principal>),
     /// A pull or browse by a user who may not read every topic. Only the shard knows which messages are reply copies.

@@ -130,6 +130,8 @@ pub(crate) struct Shared {
     pub(crate) presence: presence::Registry,
     /// Tells the mirrors of removed events, which their rings may hold.
     pub(crate) removed_events: broadcast::Sender<Arc<RemovedEvents>>,
+    /// Held by the erasure of a pattern's topics. Several at once would delay other clients more.
+    pub(crate) erasure_turn: Arc<tokio::sync::Mutex<()>>,
     /// The senders to the topic engines.
     pub(crate) sinks: Sinks,
     pub(crate) read_alarm: ReadAlarm,
@@ -207,6 +209,7 @@ impl Shared {
             is_node_stopping: AtomicBool::new(false),
             remote_connections: RemoteConnections::default(),
             removed_events: broadcast::Sender::new(REMOVALS_UNSENT_MAX),
+            erasure_turn: Arc::default(),
             sinks: Sinks::new(external_topics),
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),

@@ -51,5 +51,6 @@ pub(crate) mod session;
 pub(crate) mod session_store;
 pub(crate) mod statistics;
 pub(crate) mod targets;
+pub(crate) mod topic_erasure;
 pub(crate) mod transfer;
 pub(crate) mod vhost_bytes;

@@ -2,6 +2,7 @@
 
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::{begin_removal, hold_for_response};
+use framegate_broker::internal::Erased;
 use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use framegate_broker::{
@@ -219,6 +220,12 @@ impl VhostAdmin {
         let removal = EventRemoval::new(topic.clone(), offset.map(|offset| vec![offset]), notifies);
         self.logged(action, &object, async move { broker.remove_events(&principal, &vhost, removal).await })
             .await
+    }
+
+    /// Erases and deletes the topics that match a pattern.
+    pub async fn erase_topics(&self, pattern: &str) -> Result<Erased, Error> {
+        self.caller.require(Role::Operator)?;
+        Ok(framegate_adaptor_api::internal::erase_topics(&self.client, pattern).await?)
     }
 
     /// Moves one message that no consumer holds, by default to the queue that was the last to dead-letter it. Returns

@@ -175,6 +175,11 @@ pub(super) enum Deleted {
         /// Name of the topic.
         name: String,
     },
+    /// Erase and delete all topics that match a pattern, with their retained messages and the copies of their events.
+    Topics {
+        /// Pattern, such as 'tenants.acme.#'; `*` matches one word, and `#` any number.
+        pattern: String,
+    },
     /// Delete one message of a queue.
     Message {
         /// Name of the queue.
@@ -281,12 +286,30 @@ fn delete_events(admin: &Admin, topic: &str, offset: Option<u64>, notify: bool) 
     }
 }
 
+fn erase_topics(admin: &Admin, pattern: &str) -> Result<Exit, FatalError> {
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct Erased {
+        topics: u64,
+        events: u64,
+    }
+
+    let response = admin.delete(&with_query(&path(&["topics"]), &[("pattern", Some(pattern))]))?;
+    match decode(&response)? {
+        Erased { topics: 0, .. } => Err(FatalError::failed(format!("no topic matches {pattern:?}"))),
+        Erased { topics, events } => admin.report(
+            &response,
+            format!("deleted {} with {}", counted(topics, "topic"), counted(events, "event")),
+        ),
+    }
+}
+
 pub(super) fn delete(target: &VhostTarget, object: &Deleted) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
     let (kind, name, if_empty, if_unused) = match object {
         Deleted::Queue(DeletedQueue { name, if_empty, if_unused }) => ("queue", name, *if_empty, *if_unused),
         Deleted::Exchange(DeletedExchange { name, if_unused }) => ("exchange", name, false, *if_unused),
         Deleted::Topic { name } => ("topic", name, false, false),
+        Deleted::Topics { pattern } => return erase_topics(&admin, pattern),
         Deleted::Message { queue, number } => {
             let response = admin.delete(&path(&["queues", queue, "messages", &number.to_string()]))?;
             return admin.report(&response, format!("deleted message {number} of queue {queue:?}"));

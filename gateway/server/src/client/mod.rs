@@ -96,7 +96,7 @@ pub(crate) enum ClientCommand {
     Unbind(bindings::BindArgs),
     /// Discard the ready messages of a queue.
     Purge(declare::PurgeArgs),
-    /// Delete a queue, exchange or topic, one message or event, or a topic's history.
+    /// Delete a queue, exchange or topic, one message or event, a topic's history, or a pattern's topics.
     Delete(declare::DeleteArgs),
     /// List, show or close client connections.
     Connections(connections::ConnectionsArgs),

@@ -35,6 +35,8 @@ pub(crate) struct Flags {
     pub(crate) definitions: Option<PathBuf>,
     /// `--listen NAME=ADDR`
     pub(crate) listen: Vec<(String, String)>,
+    /// `--listen-only NAME=ADDR`
+    pub(crate) listen_only: Vec<(String, String)>,
     /// `--allow-anonymous`
     pub(crate) allow_anonymous: bool,
     /// `--log`
@@ -151,6 +153,7 @@ fn merge(
     plugin_variables.resolve(&mut table, &origins);
     apply_flags(&mut table, &mut origins, flags);
     let mut config = deserialize(&table, &origins)?;
+    config.omits_default_listeners = !flags.listen_only.is_empty();
     variables::check_unused(&unused_variables, &config)?;
     mistakes::check_texts(&table, &origins)?;
     let has_limit = |key: &str| table.get("limits").is_some_and(|limits| limits.get(key).is_some());
@@ -304,6 +307,12 @@ fn set_env(
 }
 
 fn apply_flags(table: &mut Table, origins: &mut Origins, flags: &Flags) {
+    let configured =
+        table.get("listeners").and_then(Value::as_table).filter(|_| !flags.listen_only.is_empty());
+    let is_named =
+        |name: &String| flags.listen.iter().chain(&flags.listen_only).any(|(named, _)| named == name);
+    let others = configured.into_iter().flat_map(Table::keys).filter(|name| !is_named(name));
+    let turned_off: Vec<_> = others.map(|name| (name.clone(), "off".to_owned())).collect();
     let mut flag = |path: &[&str], value: Value, name: &'static str| {
         let path: Vec<String> = path.iter().map(|s| (*s).to_owned()).collect();
         origins.paths.push((path.join("."), Origin::Flag(name)));
@@ -317,6 +326,9 @@ fn apply_flags(table: &mut Table, origins: &mut Origins, flags: &Flags) {
     }
     for (name, addr) in &flags.listen {
         flag(&["listeners", name, "addr"], Value::String(addr.clone()), "--listen");
+    }
+    for (name, addr) in turned_off.iter().chain(&flags.listen_only) {
+        flag(&["listeners", name, "addr"], Value::String(addr.clone()), "--listen-only");
     }
     if flags.allow_anonymous {
         flag(&["auth", "allow_anonymous"], Value::Boolean(true), "--allow-anonymous");

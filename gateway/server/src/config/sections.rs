@@ -26,6 +26,9 @@ pub(crate) const SHARDS_MAX: u16 = 64;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Config {
+    /// Set by `--listen-only`: a listener without an address is off, instead of on its default port.
+    #[serde(skip)]
+    pub(crate) omits_default_listeners: bool,
     /// The journal's directory.
     pub(crate) data_dir: PathBuf,
     /// The number of shards, each with its own log and thread.
@@ -57,6 +60,7 @@ pub(crate) struct Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
+            omits_default_listeners: false,
             data_dir: PathBuf::from("./framegate-data"),
             shards: 1,
             vhosts: vec!["/".to_owned()],

@@ -289,7 +289,9 @@ fn resolve_address(config: &Config, name: &str, default_port: Option<u16>) -> Ad
         // After validation, "off" is the only value that does not parse.
         Some(addr) => Address { addr: addr.parse().ok(), is_default: false },
         None => Address {
-            addr: default_port.map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)),
+            addr: default_port
+                .filter(|_| !config.omits_default_listeners)
+                .map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)),
             is_default: true,
         },
     }

@@ -59,6 +59,7 @@ pub(super) const STEPS: &[Step] = &[
     step("pattern-webhook", 1, pages::archive_by_webhook),
     step("pattern-group", 1, traffic::share_a_pattern),
     step("moderate", 1, pages::moderate),
+    step("erase-tenant", 1, pages::erase_tenant),
     step("revoke", 1, pages::revoke),
     step("kill", 3, restarts::kill),
     step("stop", 1, restarts::stop),

@@ -197,3 +197,20 @@ pub(super) fn moderate(world: &mut World) {
     world.publish(&topic);
     world.retire(&topic);
 }
+
+/// A tenant's topics stay erased through a kill, and a neighbour keeps its events.
+pub(super) fn erase_tenant(world: &mut World) {
+    let [erased, kept] = ["tenant.a", "tenant.ab"].map(|prefix| world.unused(Kind::Topic, prefix));
+    for topic in [&erased, &kept] {
+        world.create_by_publishing(topic);
+        world.publish(topic);
+    }
+    let reply = world.server.login(ROOT).http("http").delete("/v1/topics?pattern=tenant.a.%23");
+    assert_eq!(reply, json!({"topics": 1, "events": 2}));
+    world.ledger.contents(&erased).into_iter().for_each(|id| world.ledger.discard(&erased, id));
+    world.ledger.delete(&erased);
+    restarts::kill(world);
+    world.create_by_publishing(&erased);
+    world.retire(&erased);
+    world.retire(&kept);
+}

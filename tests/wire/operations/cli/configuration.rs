@@ -16,6 +16,26 @@ pub(crate) fn check(file: impl AsRef<[u8]>, env: &[(&str, &str)], flags: &[&str]
 }
 
 #[test]
+fn listen_only_turns_off_the_default_and_the_configured_listeners() {
+    let file = "listeners.mqtt.addr = '127.0.0.1:1883'\nlisteners.stomp.addr = '127.0.0.1:61613'\n";
+    let flags = [
+        "--listen-only",
+        "http=127.0.0.1:1",
+        "--listen-only",
+        "mqtt=127.0.0.1:2",
+        "--listen",
+        "amqp=127.0.0.1:3",
+    ];
+    let effective = check(file, &[], &flags).expect("accepted");
+    let mut open: Vec<_> =
+        effective.lines().filter(|line| line.starts_with("addr = ") && !line.contains("off")).collect();
+    open.sort_unstable();
+    assert_eq!(open, [1, 2, 3].map(|port| format!("addr = \"127.0.0.1:{port}\"")));
+    let error = check("", &[], &["--listen-only", "htp=127.0.0.1:0"]).expect_err("an unknown listener");
+    assert!(error.contains("htp"), "{error}");
+}
+
+#[test]
 fn typed_values_equal_their_canonical_form() {
     let settings = [
         ("limits.disk_free_min_bytes", r#""1GB""#, "1000000000"),

@@ -78,6 +78,9 @@ fn events_are_deleted_from_a_topic() {
     cli.prints("delete history room --notify", "deleted 2 events");
     let history = gateway.http().get("/v1/topics/room/history");
     assert_eq!(column(&history, "type"), ["framegate.history.removed"]);
+    gateway.http().publish_json("room.1", &json!("cup"));
+    cli.prints("delete topics room.#", "deleted 2 topics with 2 events");
+    cli.fails("delete topics room.#", 1, "no topic matches");
 }
 
 #[test]

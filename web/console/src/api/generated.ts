@@ -197,6 +197,11 @@ export type Engines = {
   engines: Record<string, unknown>[];
 };
 
+export type Erased = {
+  topics: number;
+  events: number;
+};
+
 /** A broker event. */
 export type Event = {
   seq: number;

@@ -79,6 +79,8 @@ const OPERATIONS: &[Row] = {
     ("GET /topics", "listTopics", "List the topics",
         "vhost all_vhosts name nonempty unused", "", Page("topics", "Topic")),
     ("POST /topics", "declareTopic", "Declare a topic", "vhost", "NewTopic", Created("Topic")),
+    ("DELETE /topics", "eraseMatchingTopics", "Erase and delete the topics that match a pattern",
+        "vhost pattern", "", Ok("Erased")),
     ("GET /topics/{name}", "getTopic", "Show a topic and its groups", "vhost", "", Ok("TopicWithGroups")),
     ("PATCH /topics/{name}", "setRetention", "Change the retention", "vhost", "Retention", Ok("Topic")),
     ("DELETE /topics/{name}", "deleteTopic", "Delete a topic", "vhost", "", Ok("Removed")),
@@ -242,6 +244,7 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
         "connection" => ("Only the consumers of the connection with this id.", count()),
         "agent" => ("Only this agent.", text()),
         "name" => ("A pattern for the whole name, in which `*` matches any text.", text()),
+        "pattern" => ("A topic pattern, such as `tenants.acme.#`.", text()),
         "nonempty" => ("Only objects that hold messages.", boolean()),
         "unused" => ("Only objects without consumers or subscribers.", boolean()),
         "notify" => ("Publish the event `framegate.history.removed` to the topic.", boolean()),
@@ -272,8 +275,9 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
     let paging = if matches!(returns, Returns::Page(..)) { "search sort offset max" } else { "" };
     for name in parameters.split_whitespace().chain(paging.split_whitespace()) {
         let (description, schema) = parameter(path, name);
-        let is_required = matches!((path, name), (_, "node") | ("/sessions", "protocol" | "id"))
-            || (id, name) == ("clearRetained", "topic");
+        let is_required =
+            matches!((path, name), (_, "node") | ("/topics", "pattern") | ("/sessions", "protocol" | "id"))
+                || (id, name) == ("clearRetained", "topic");
         let add = if is_required { Operation::required_query } else { Operation::query };
         operation = add(operation, name, description, schema);
     }

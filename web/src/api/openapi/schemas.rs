@@ -141,6 +141,7 @@ fn envelopes() -> Vec<(&'static str, Value)> {
         ("Events", record(&[(list(schema("Event")), "events")])),
         ("Engines", record(&[(list(object()), "engines")])),
         ("Limits", record(&[(or_null(count()), "queues_max connections_max")])),
+        ("Erased", record(&[(count(), "topics events")])),
         ("Removed", json!({"type": "object", "properties": {"messages": count()}})),
         (
             "Peeked",

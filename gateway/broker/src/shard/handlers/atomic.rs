@@ -212,6 +212,7 @@ fn validate(
             | Task::Job(..)
             | Task::Route(_)
             | Task::RemoveEvents(_)
+            | Task::EraseTopics(_)
             | Task::RestrictedRead(..) => {
                 return Err(UNSUPPORTED.into());
             }

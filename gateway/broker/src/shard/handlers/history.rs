@@ -6,6 +6,7 @@
 //!
 //! If a copy can only be recognised by its content, the removal changes nothing, has the bodies read, and starts again.
 
+pub(super) mod by_pattern;
 mod originals;
 
 use framegate_storage::{BodyRef, Lsn, Pos};

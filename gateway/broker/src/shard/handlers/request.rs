@@ -9,6 +9,7 @@ use super::{
 };
 use crate::access::{Action, Principal};
 use crate::destination::Authorized;
+use crate::lock::LockExt as _;
 use crate::shard::command::{Batch, Command, Records, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
 use crate::shard::pacing::QueueLoad;
@@ -199,6 +200,7 @@ pub(super) fn handle_task(
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
         Task::RemoveEvents(request) => history::remove(shard, to, vhost, request.into_inner()),
+        Task::EraseTopics(erasure) => history::by_pattern::advance(shard, to, vhost, &mut erasure.locked()),
         Task::SettleToken(token, request, principal) => {
             match authorize_token(shard, connection, token, &principal) {
                 Ok(()) => handle(shard, to, connection, vhost, request),

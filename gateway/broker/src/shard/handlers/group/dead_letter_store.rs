@@ -72,7 +72,7 @@ pub(super) fn delete(shard: &mut Shard, id: QueueId) {
 }
 
 /// Returns the origin and the envelope of a topic's event, or of its original if it is a copy in a store.
-fn original_of(topic: &TopicState, offset: u64) -> (Origin, Envelope) {
+pub(crate) fn original_of(topic: &TopicState, offset: u64) -> (Origin, Envelope) {
     let mut origin =
         Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: topic.id.0, seq: offset };
     let mut envelope = topic.envelope(Offset(offset));

@@ -18,7 +18,7 @@ mod topic_events;
 
 pub(crate) use bodies::on_bodies_discarded;
 pub(crate) use dead_letter_store::{
-    dead_letters_undeliverable, describe_dead_letters, find_stored_copies, was_resent,
+    dead_letters_undeliverable, describe_dead_letters, find_stored_copies, original_of, was_resent,
 };
 pub(crate) use dead_letters::{dead_letter, dead_letter_expired};
 pub(crate) use definition::{declare, delete, on_topic_deleted, recover, seek};

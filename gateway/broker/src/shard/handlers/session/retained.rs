@@ -157,6 +157,18 @@ pub(crate) fn find(shard: &Shard, vhost: &Name, key: &str) -> Option<(StoredValu
     Some((value.clone(), RetainedKey::parse(&value.key.key)?.time_ms))
 }
 
+/// Returns the retained message that follows the stored key `after`, and its topic, if that starts with `prefix`.
+pub(crate) fn next_with_prefix(
+    shard: &Shard,
+    vhost: &Name,
+    prefix: &str,
+    after: Option<Arc<str>>,
+) -> Option<(StoredValue, Option<Name>)> {
+    let range = KeyRange::Prefix { prefix: scoped(vhost, prefix), after };
+    let value = shard.log.logged().kv.range(&range).next()?;
+    Some((value.clone(), RetainedKey::parse(&value.key.key).and_then(|key| Name::stored(key.key).ok())))
+}
+
 pub(crate) fn delete(shard: &mut Shard, key: ScopedKey) {
     stored::delete(shard, key);
 }
