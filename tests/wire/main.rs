@@ -11,6 +11,7 @@ mod churn;
 mod cloudevents;
 mod conservation;
 mod crossing;
+mod definitions;
 mod destinations;
 mod diagnostics;
 mod embedding;

@@ -11,7 +11,7 @@ use framegate_broker::{
 /// The attribute by which a sticky group assigns events to members.
 const PARTITION_KEY: &str = "partitionkey";
 /// The lease of a member that sets none.
-const LEASE_MS: u64 = 30_000;
+pub const GROUP_LEASE_MS: u64 = 30_000;
 
 /// The group that a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl WantedGroup {
             distribution: self.distribution.clone().unwrap_or(default),
             retry: Retry { attempts_max: 0, ..Retry::default() },
             retry_settings: self.retry.clone(),
-            lease_ms: Some(LEASE_MS),
+            lease_ms: Some(GROUP_LEASE_MS),
             ..GroupSpec::new(self.topic.clone(), self.name.clone())
         }
     }

@@ -9,7 +9,7 @@ pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
 pub use crate::driver::{
     DriverDeps, DriverMetrics, DropReason, LAST_OUTPUT_TIMEOUT, ServerSocket, drive_datagrams, drive_stream,
 };
-pub use crate::group::{WantedGroup, parse_distribution};
+pub use crate::group::{GROUP_LEASE_MS, WantedGroup, parse_distribution};
 pub use crate::http::endpoints::{Endpoint, Endpoints};
 pub use crate::http::erasure::erase_topics;
 pub use crate::http::link_leases::LinkLeases;

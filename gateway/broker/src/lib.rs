@@ -34,6 +34,7 @@ mod inspect;
 /// Items that only framegate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::groups::is_private as is_private_group;
     pub use crate::access::{Action, HIDDEN_NAME, Trust};
     pub use crate::handle::DeadLetters;
     pub use crate::handle::TopicEraser;

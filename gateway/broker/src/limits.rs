@@ -357,7 +357,7 @@ pub const JOB_BATCH_LINKS_MAX: usize = 250_000;
 /// Maximum length of a job id, a cron expression, a time zone, or a worker's id, name or host.
 pub const JOB_ID_BYTES_MAX: usize = 4096;
 /// Maximum length of a deduplication key.
-pub(crate) const JOB_KEY_BYTES_MAX: usize = 64 * 1024;
+pub const JOB_KEY_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a log line, a progress message, an error or a stack trace.
 pub const JOB_TEXT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of a job result.

@@ -187,6 +187,7 @@ fn describe(change: &Change) -> (&'static str, Option<String>, String) {
         Change::SetTokenScopes { name, .. } => ("set token scopes", None, name),
         Change::SetMaxChannels { user, .. } => ("set channel limit", None, user),
         Change::SetVhostMaxConnections { vhost, .. } => ("set connection limit", Some(vhost), vhost),
+        Change::PutToken { token, .. } => ("set token", None, &token.name),
         Change::DeleteToken { name } => ("delete token", None, name),
         Change::SetTokenSecret { name, .. } => ("rotate token", None, name),
         Change::PutVhost { name, .. } => ("set vhost", None, name),

@@ -11,6 +11,21 @@ from tools import admin, connect
 SAMPLE = Path(__file__).with_name("definitions.json")
 LOGINS = [("/", "guest", "guest"), ("shop", "shop-app", "example-app"), ("shop", "shop-watch", "example-watch")]
 SECTIONS = ("users", "permissions", "topic_permissions", "parameters", "policies", "queues", "exchanges", "bindings")
+# What RabbitMQ lacks must not keep it from importing the rest.
+OWN_OBJECTS: dict[str, list[dict[str, Any]]] = {
+    "users": [{"name": "device", "tags": [], "framegate_topic_rules": ["read a.#"]}],
+    "queues": [{"vhost": "/", "name": "limited", "framegate_delivery_limit": 3}],
+    "framegate_tokens": [{"name": "ci", "scopes": ["read:topic:a"], "secret_sha256": "A" * 43 + "="}],
+    "framegate_topics": [{"vhost": "/", "name": "audit", "age_ms_max": 1500}],
+    "framegate_bindings": [
+        {"vhost": "/", "source": "amq.fanout", "destination": "audit", "destination_type": "topic"},
+        {"vhost": "/", "source": "amq.framegate.event", "destination": "limited", "destination_type": "queue"},
+    ],
+    "framegate_groups": [{"vhost": "/", "topic": "audit", "name": "g"}],
+    "framegate_job_queues": [{"vhost": "/", "name": "mail", "concurrency": 2}],
+    "framegate_schedules": [{"vhost": "/", "name": "daily", "queue": "mail", "cron": "@daily"}],
+    "framegate_routes": [{"vhost": "/", "from": "topic:audit", "to": "jobs:mail"}],
+}
 
 
 def assert_contains_sample(export: Any) -> None:
@@ -53,7 +68,9 @@ def export_imports_into_rabbitmq(broker: Broker, peer: Broker) -> None:
     admin(broker, "import", str(SAMPLE))
     # RabbitMQ cannot verify this user's Argon2 hash, but must accept the entry.
     broker.call("PUT", "users/recent", {"password": "example-recent", "tags": "management"})
+    broker.call("POST", "definitions", OWN_OBJECTS)
     export = broker.call("GET", "definitions")
+    assert OWN_OBJECTS.keys() <= export.keys(), export.keys()
     peer.wait_until_ready()
     peer.call("POST", "definitions", export)
     assert_contains_sample(peer.call("GET", "definitions"))

@@ -9,16 +9,22 @@ use framegate_management::identity::{
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use super::definitions::OMITTED;
 use super::error::{ApiError, ApiResult, changed, no_content};
 use super::fields::Fields;
 use super::limits::user_limits;
 use super::request::Call;
 
 /// The member that holds an Argon2 hash, which RabbitMQ cannot verify and ignores on import.
-const OWN_HASH: &str = "framegate_password_hash";
+pub(super) const OWN_HASH: &str = "framegate_password_hash";
 /// The member that holds the scopes of a user, which RabbitMQ ignores too.
 const OWN_SCOPES: &str = "framegate_scopes";
-const DEFAULT_ALGORITHM: &str = "rabbit_password_hashing_sha256";
+/// The member that holds the topic rules of a user.
+const OWN_RULES: &str = "framegate_topic_rules";
+/// Marks an exported copy of a permission for every vhost, which RabbitMQ does not have.
+pub(super) const ALL_VHOSTS: &str = "framegate_all_vhosts";
+pub(super) const ANY_VHOST: &str = "*";
+pub(super) const DEFAULT_ALGORITHM: &str = "rabbit_password_hashing_sha256";
 
 pub(super) async fn whoami(call: Call) -> ApiResult {
     let principal = call.caller.principal();
@@ -92,10 +98,13 @@ pub(super) fn user_row(user: &User) -> Value {
     if !user.scopes.is_empty() {
         row[OWN_SCOPES] = json!(user.scopes);
     }
+    if let Some(rules) = user.own_topic_rules() {
+        row[OWN_RULES] = json!(rules);
+    }
     row
 }
 
-/// Reads a user. A password, tags or scopes that are absent keep their value.
+/// Reads a user. A password, tags, scopes or topic rules that are absent keep their value.
 pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Vec<Change>, String> {
     let plain = fields.secret("password")?;
     let hash = fields.secret("password_hash")?;
@@ -108,6 +117,7 @@ pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Vec<Change>, 
             let hash = PasswordHash::from_rabbitmq(algorithm, hash).map_err(|error| error.to_string())?;
             hash.map_or(Password::None, Password::Hash)
         }
+        (None, None, Some(OMITTED)) => Password::Keep,
         (None, None, Some(own)) => {
             Password::Hash(PasswordHash::parse(own).map_err(|error| error.to_string())?)
         }
@@ -119,11 +129,13 @@ pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Vec<Change>, 
         (None, None, None) => Password::Keep,
     };
     let mut changes = vec![Change::PutUser { name: name.to_owned(), password, tags: fields.tags("tags")? }];
-    if let Some(scopes) = fields.get(OWN_SCOPES) {
-        let scopes = Vec::deserialize(scopes)
-            .map_err(|_| format!("invalid {OWN_SCOPES}: expected an array of strings"))?;
-        changes.push(Change::SetScopes { user: name.to_owned(), scopes });
-    }
+    let list = |key| {
+        let list = fields.get(key).map(Vec::<String>::deserialize).transpose();
+        list.map_err(|_| format!("invalid {key}: expected an array of strings"))
+    };
+    let user = || name.to_owned();
+    changes.extend(list(OWN_SCOPES)?.map(|scopes| Change::SetScopes { user: user(), scopes }));
+    changes.extend(list(OWN_RULES)?.map(|rules| Change::SetTopicRules { user: user(), rules: Some(rules) }));
     Ok(changes)
 }
 
@@ -131,12 +143,25 @@ pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Vec<Change>, 
 pub(super) struct Selection<'a> {
     users: Vec<&'a User>,
     vhosts: Vec<&'a str>,
+    /// Whether rows have the mark [`ALL_VHOSTS`].
+    is_export: bool,
 }
 
 impl<'a> Selection<'a> {
-    pub(super) fn all(directory: &'a Directory) -> Self {
+    fn all(directory: &'a Directory) -> Self {
         let vhosts = directory.vhosts().map(|vhost| vhost.name.as_str()).collect();
-        Self { users: directory.users().collect(), vhosts }
+        Self { users: directory.users().collect(), vhosts, is_export: false }
+    }
+
+    pub(super) fn for_export(directory: &'a Directory) -> Self {
+        Self { is_export: true, ..Self::all(directory) }
+    }
+
+    fn marked(&self, vhost: &str, mut row: Value) -> Value {
+        if self.is_export && vhost == ANY_VHOST {
+            row[ALL_VHOSTS] = true.into();
+        }
+        row
     }
 
     /// Selects the user and the vhost in the path, which must exist.
@@ -154,7 +179,7 @@ impl<'a> Selection<'a> {
     /// Returns the selected vhosts that an entry applies to. RabbitMQ has no `*`, so it is expanded.
     fn expand(&self, vhost: &str) -> &[&'a str] {
         match self.vhosts.binary_search(&vhost) {
-            _ if vhost == "*" => &self.vhosts,
+            _ if vhost == ANY_VHOST => &self.vhosts,
             Ok(index) => &self.vhosts[index..=index],
             Err(_) => &[],
         }
@@ -166,13 +191,14 @@ impl<'a> Selection<'a> {
             for entry in &user.permissions {
                 let applies = |vhost: &&&str| user.permission(vhost).is_some_and(|p| std::ptr::eq(p, entry));
                 rows.extend(self.expand(&entry.vhost).iter().filter(applies).map(|vhost| {
-                    json!({
+                    let row = json!({
                         "user": user.name,
                         "vhost": vhost,
                         "configure": entry.configure,
                         "write": entry.write,
                         "read": entry.read,
-                    })
+                    });
+                    self.marked(&entry.vhost, row)
                 }));
             }
         }
@@ -184,13 +210,14 @@ impl<'a> Selection<'a> {
         for user in &self.users {
             for entry in &user.topic_permissions {
                 rows.extend(self.expand(&entry.vhost).iter().map(|vhost| {
-                    json!({
+                    let row = json!({
                         "user": user.name,
                         "vhost": vhost,
                         "exchange": entry.exchange,
                         "write": entry.write,
                         "read": entry.read,
-                    })
+                    });
+                    self.marked(&entry.vhost, row)
                 }));
             }
         }
@@ -255,7 +282,7 @@ pub(super) fn parse_topic_permission(user: &str, vhost: &str, fields: Fields<'_>
 
 /// Refuses `*`, which is one vhost in RabbitMQ but would grant access to all of them here.
 fn exact_vhost(vhost: &str) -> Result<&str, String> {
-    if vhost == "*" { Err("invalid vhost '*': the name is reserved".to_owned()) } else { Ok(vhost) }
+    if vhost == ANY_VHOST { Err("invalid vhost '*': the name is reserved".to_owned()) } else { Ok(vhost) }
 }
 
 pub(super) async fn delete_permission(call: Call) -> ApiResult {

@@ -13,7 +13,9 @@ pub(crate) fn has_dead_letter_store(group: &str) -> bool {
     webhook_of_group(group).is_some()
 }
 
-pub(crate) fn is_private(group: &str) -> bool {
+/// Returns whether a group belongs to one subscriber of a protocol.
+#[must_use]
+pub fn is_private(group: &str) -> bool {
     ReservedNames::all().any(|names| (names.is_private_group)(group))
 }
 

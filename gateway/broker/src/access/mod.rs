@@ -9,7 +9,7 @@ mod comparison;
 mod decision;
 mod encoding;
 mod grant;
-mod groups;
+pub(crate) mod groups;
 mod identity;
 mod info;
 mod key_rules;

@@ -281,6 +281,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
             }
             Define::DeleteGroup { topic, .. }
             | Define::GroupRetry { topic, .. }
+            | Define::GroupFilter { topic, .. }
             | Define::SeekGroup { topic, .. }
             | Define::RetryNow { topic, .. }
             | Define::Resend { topic, .. }

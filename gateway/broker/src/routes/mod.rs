@@ -138,7 +138,20 @@ impl Routes {
     /// Returns the first error of a route that cannot be added. That vhost keeps the routes that were not
     /// replaced.
     pub async fn reconcile(&self, configured: &[RouteSpec]) -> Result<(), RouteError> {
-        self.call_all(&|vhost, reply| Command::Reconcile(specs_of(vhost, configured), reply)).await
+        self.call_all(&|vhost, reply| {
+            Command::Reconcile(specs_of(vhost, configured), RouteOrigin::Config, reply)
+        })
+        .await
+    }
+
+    /// Adds routes that have passed [`validate`], and replaces those of the same names as [`Self::reconcile`] does. It
+    /// checks no permissions, and does not wait for a relay.
+    ///
+    /// # Errors
+    /// Returns the first error of a route that cannot be added. The route that it was to replace goes on.
+    pub async fn put_all(&self, vhost: &Name, specs: &[RouteSpec]) -> Result<(), RouteError> {
+        let command = |reply| Command::Reconcile(specs_of(vhost, specs), RouteOrigin::Api, reply);
+        self.call(&Principal::unrestricted(Name::from_static("routes")), vhost, command).await
     }
 
     /// Sends a command to the supervisor of every vhost, and returns the first error.

@@ -44,7 +44,7 @@ pub(super) enum Command {
     /// Lists the routes that take new messages from this vhost.
     Readers(Responder<Vec<QueueReader>>),
     /// Makes the configured routes equal to these, which have been normalized.
-    Reconcile(Vec<RouteSpec>, Responder<()>),
+    Reconcile(Vec<RouteSpec>, RouteOrigin, Responder<()>),
     /// Starts the routes that [`Startup::is_held`] has held back.
     Release(Responder<()>),
     /// Stops the routes and keeps their definitions. The sender is dropped once they have stopped.
@@ -187,7 +187,9 @@ impl Supervisor {
                     }
                     Command::List(reply) => drop(reply.send(self.list().await)),
                     Command::Readers(reply) => drop(reply.send(Ok(self.readers()))),
-                    Command::Reconcile(specs, reply) => drop(reply.send(self.reconcile(specs).await)),
+                    Command::Reconcile(specs, origin, reply) => {
+                        drop(reply.send(self.reconcile(specs, origin).await));
+                    }
                     Command::Release(reply) => drop(reply.send(self.release().await)),
                     Command::Stop(_stopped) => {
                         while let Some((_, route)) = self.routes.pop_first() {
@@ -231,16 +233,23 @@ impl Supervisor {
         }
     }
 
-    /// Removes, replaces and adds routes to match the configuration, while clients publish.
+    /// Removes, replaces and adds routes to match the configuration, while clients publish. With the origin `Api`, it
+    /// only replaces and adds.
     ///
     /// An old backlog stays bound until its replacement is, so an event may be forwarded twice but is never
     /// missed. If a route cannot be added, the old routes that have no replacement go on.
-    async fn reconcile(&mut self, mut configured: Vec<RouteSpec>) -> Result<(), RouteError> {
+    async fn reconcile(
+        &mut self,
+        mut configured: Vec<RouteSpec>,
+        origin: RouteOrigin,
+    ) -> Result<(), RouteError> {
         let is_obsolete = |route: &StoredRoute| {
             let is_named = configured.iter().any(|spec| spec.name == route.spec.name);
-            !route.draining
-                && !configured.contains(&route.spec)
-                && (is_named || route.origin == RouteOrigin::Config)
+            let is_affected = match origin {
+                RouteOrigin::Config => is_named || route.origin == origin,
+                RouteOrigin::Api => is_named && route.origin == origin,
+            };
+            is_affected && !route.draining && !configured.contains(&route.spec)
         };
         let obsolete: Vec<_> = self.routes.extract_if(.., |_, route| is_obsolete(&route.stored)).collect();
         self.publish_active();
@@ -252,7 +261,7 @@ impl Supervisor {
         let mut result = Ok(());
         configured.retain(|spec| !self.active.borrow().contains(spec));
         for (spec, predecessor) in pair_with_predecessors(configured, &mut stopped, self.hooks()) {
-            result = result.and(self.add(spec, RouteOrigin::Config, predecessor.as_ref()).await.map(drop));
+            result = result.and(self.add(spec, origin, predecessor.as_ref()).await.map(drop));
             stopped.extend(predecessor.filter(|route| !self.routes.contains_key(&route.id)));
         }
         for route in stopped {
@@ -569,7 +578,7 @@ fn pair_with_predecessors(
 }
 
 fn log_removal(StoredRoute { spec, .. }: &StoredRoute) {
-    tracing::info!(vhost = %spec.vhost(), route = spec.name(), "route removed or replaced by config");
+    tracing::info!(vhost = %spec.vhost(), route = spec.name(), "route removed or replaced");
 }
 
 /// Returns the vhost and name of a route's target, if that is a queue of this server and the route has not finished.

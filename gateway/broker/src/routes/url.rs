@@ -23,6 +23,13 @@ impl RemoteUrl {
         &self.0
     }
 
+    /// Returns the URL with its parameters, none of which is secret in a valid URL, and with `***` for its password.
+    #[must_use]
+    pub fn without_password(&self) -> String {
+        let rest = self.0.rsplit_once('@').map_or(self.0.as_str(), |(_, rest)| rest);
+        format!("{self}{}", rest.find('?').map_or("", |start| &rest[start..]))
+    }
+
     /// Returns the host, port and path, which remain when the login or a parameter changes.
     pub(super) fn address(&self) -> &str {
         let rest = self.0.split_once("://").map_or(self.0.as_str(), |(_, rest)| rest);

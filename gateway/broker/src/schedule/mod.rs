@@ -25,7 +25,8 @@ impl Timing {
     }
 
     /// Keeps the day-field rule of a stored schedule that is declared again with the same expression.
-    pub(crate) fn inherit_day_rule(&mut self, stored: &Self) {
+    #[doc(hidden)]
+    pub fn inherit_day_rule(&mut self, stored: &Self) {
         if let Self::Pattern { text, needs_both_days, .. } = self
             && let Self::Pattern { text: stored_text, needs_both_days: stored_rule, .. } = stored
             && *text == *stored_text

@@ -80,7 +80,8 @@ impl GroupSpec {
     }
 
     /// Validates the declaration.
-    pub(crate) fn check(&self) -> Result<(), BrokerError> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), BrokerError> {
         Name::declared(&self.name)?;
         let invalid =
             |what, value: &str, reason| BrokerError::Invalid { what, value: value.to_owned(), reason };

@@ -157,6 +157,13 @@ pub enum Change {
         /// The new scopes.
         scopes: Vec<String>,
     },
+    /// Creates or replaces a token whose secret exists already. Its scopes follow as [`Self::SetTokenScopes`].
+    PutToken {
+        /// The token, which may have expired.
+        token: NewToken,
+        /// The [digest](super::Directory::stored_tokens) of its secret.
+        digest: String,
+    },
 }
 
 /// The password in [`Change::PutUser`].

@@ -174,6 +174,11 @@ impl Directory {
         by_name(&self.tokens).flatten().map(|account| &account.token)
     }
 
+    /// Iterates over the stored tokens by name, each with the SHA-256 digest of its secret in base64.
+    pub fn stored_tokens(&self) -> impl Iterator<Item = (&Token, &str)> {
+        by_name(&self.records.tokens).map(|record| (&record.token, record.digest.as_str()))
+    }
+
     /// Finds the first token of a name.
     #[must_use]
     pub fn token(&self, name: &str) -> Option<&Token> {

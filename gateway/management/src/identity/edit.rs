@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use framegate_broker::{BrokerError, Name, NamePattern};
 
 use super::account::compile_rules;
@@ -41,6 +43,7 @@ pub(super) fn apply(directory: &Directory, batch: &Batch, now_ms: u64) -> Result
         revision: directory.revision() + 1,
         now_ms,
         valid_patterns: HashSet::new(),
+        digests: None,
     };
     if batch.actor == GUEST && !directory.has_credentials() && needs_stored_guest(batch) {
         editor.store_guest()?;
@@ -68,7 +71,7 @@ fn needs_stored_guest(batch: &Batch) -> bool {
     for change in &batch.changes {
         match change {
             Change::PutUser { name, .. } if name == GUEST => return false,
-            Change::PutUser { .. } => is_needed = true,
+            Change::PutUser { .. } | Change::PutToken { .. } => is_needed = true,
             Change::PutPermission { user, .. }
             | Change::PutTopicPermission { user, .. }
             | Change::SetScopes { user, .. }
@@ -87,6 +90,8 @@ struct Editor<'a> {
     revision: u64,
     now_ms: u64,
     valid_patterns: HashSet<String>,
+    /// The digests that tokens have had during the batch, once a change has needed them.
+    digests: Option<HashSet<String>>,
 }
 
 impl Editor<'_> {
@@ -118,6 +123,7 @@ impl Editor<'_> {
                 self.set_scopes(user, &all)
             }
             Change::SetTokenScopes { name, scopes } => self.set_token_scopes(name, scopes),
+            Change::PutToken { token, digest } => self.put_token(token, digest),
             Change::PutPermission { user, permission } => {
                 self.check_permission(permission)?;
                 Ok(put_permission(&mut self.user_for_permissions(user)?.permissions, permission))
@@ -313,7 +319,7 @@ impl Editor<'_> {
     }
 
     fn create_token(&mut self, new: &NewToken, digest: &str, now_ms: u64) -> Result<()> {
-        let NewToken { name, tags, permissions, topic_permissions, expires_at_ms, .. } = new;
+        let NewToken { name, expires_at_ms, .. } = new;
         self.check_login_name("token name", name)?;
         if self.has_configured_token(name) {
             return Err(IdentityError::Conflict(format!("token {name:?} exists already")));
@@ -326,12 +332,50 @@ impl Editor<'_> {
             let expected = "expected a future time in milliseconds since 1970";
             return Err(IdentityError::invalid("token expiry", &at.to_string(), expected));
         }
+        self.store_token(new, digest)
+    }
+
+    fn put_token(&mut self, new: &NewToken, digest: &str) -> Result<Outcome> {
+        let name = &new.name;
+        self.check_login_name("token name", name)?;
+        if self.has_configured_token(name) {
+            return Err(read_only("token", name));
+        }
+        if !STANDARD.decode(digest).is_ok_and(|bytes| bytes.len() == 32) {
+            let expected = "expected a SHA-256 digest in base64";
+            return Err(IdentityError::Invalid(format!("invalid secret of token {name:?}: {expected}")));
+        }
+        let current = self.records.tokens.get(name.as_str());
+        let outcome = if current.is_some() { Outcome::Updated } else { Outcome::Created };
+        if current.is_none_or(|current| current.digest != digest) {
+            let digests = self.digests.get_or_insert_with(|| {
+                let stored = self.records.tokens.iter().map(|(_, record)| record.digest.clone());
+                stored
+                    .chain(self.configured.tokens.iter().map(|account| account.digest.to_string()))
+                    .collect()
+            });
+            if !digests.insert(digest.to_owned()) {
+                return Err(IdentityError::Conflict(format!(
+                    "token {name:?} has the secret of another token"
+                )));
+            }
+        }
+        self.store_token(new, digest).map(|()| outcome)
+    }
+
+    /// A token that is replaced keeps its creation time, which identifies it as the owner of webhooks.
+    fn store_token(&mut self, new: &NewToken, digest: &str) -> Result<()> {
+        let NewToken { name, tags, permissions, topic_permissions, expires_at_ms, .. } = new;
+        let created_at_ms = match self.records.tokens.get(name.as_str()) {
+            Some(current) => current.token.created_at_ms,
+            None => Some(self.records.settings.creation_time_ms(name, self.now_ms)),
+        };
         check_count("permissions", permissions.len() + topic_permissions.len(), PERMISSIONS_MAX)?;
         let mut token = Token {
             name: name.clone(),
             source: Source::Stored,
             tags: checked_tags(tags)?,
-            created_at_ms: Some(self.records.settings.creation_time_ms(name, now_ms)),
+            created_at_ms,
             expires_at_ms: *expires_at_ms,
             ..Token::default()
         };

@@ -69,6 +69,12 @@ impl User {
         self.permissions.iter().find(|entry| entry.vhost == vhost || entry.vhost == ANY_VHOST)
     }
 
+    /// Returns the topic rules that the user has in place of permissions, without those that stored users share.
+    #[must_use]
+    pub fn own_topic_rules(&self) -> Option<&[String]> {
+        self.topic_rules.as_deref()
+    }
+
     /// Returns whether the user has neither scopes, permissions nor topic rules.
     #[must_use]
     pub fn has_no_access(&self) -> bool {

@@ -154,6 +154,29 @@ impl Identity {
         actor: &Principal,
         changes: Vec<Change>,
     ) -> Result<Vec<Outcome>, IdentityError> {
+        let batch = self.prepare(actor, changes).await?;
+        Ok(self.submit(batch).await?.outcomes)
+    }
+
+    /// Returns the directory that [`apply`](Self::apply) would give, without changing anything. The returned changes have
+    /// hashes in place of passwords.
+    ///
+    /// # Errors
+    /// As for `apply`.
+    pub async fn preview(
+        &self,
+        actor: &Principal,
+        changes: Vec<Change>,
+    ) -> Result<(Vec<Change>, Directory), IdentityError> {
+        self.check_placement(&changes)?;
+        let batch = self.prepare(actor, changes).await?;
+        let before = self.directory();
+        let (batch, records, _) = dry_run(Arc::clone(&before), batch).await?;
+        let after = task::run_blocking(move || before.with_records(&records, &before)).await;
+        Ok((batch.changes, after.map_err(|_| BrokerError::Stopping)?))
+    }
+
+    async fn prepare(&self, actor: &Principal, changes: Vec<Change>) -> Result<Batch, IdentityError> {
         let mut batch = Batch { actor: actor.name().to_string(), changes, token: None };
         let has_plain =
             |change: &Change| matches!(change, Change::PutUser { password: Password::Plain(_), .. });
@@ -162,20 +185,7 @@ impl Identity {
             (batch, ..) = dry_run(self.directory(), batch).await?;
             self.hash_passwords(&mut batch.changes).await?;
         }
-        Ok(self.submit(batch).await?.outcomes)
-    }
-
-    /// Returns what [`apply`](Self::apply) would, without changing anything.
-    ///
-    /// # Errors
-    /// As for `apply`.
-    pub async fn validate(
-        &self,
-        actor: &Principal,
-        changes: Vec<Change>,
-    ) -> Result<Vec<Outcome>, IdentityError> {
-        let batch = Batch { actor: actor.name().to_string(), changes, token: None };
-        dry_run(self.directory(), batch).await.map(|(.., outcomes)| outcomes)
+        Ok(batch)
     }
 
     /// Creates a token and returns its secret, of which only a digest is stored.

@@ -130,7 +130,9 @@ fn describe(define: &Define) -> Option<(&'static str, String)> {
         Define::Group(spec) => ("declare group", format!("{} of {}", spec.name, spec.topic)),
         Define::DeleteGroup { topic, group } => ("delete group", format!("{group} of {topic}")),
         Define::SeekGroup { topic, group, to } => ("seek group", format!("{group} of {topic} to {to:?}")),
-        Define::GroupRetry { topic, group, .. } => ("change group", format!("{group} of {topic}")),
+        Define::GroupRetry { topic, group, .. } | Define::GroupFilter { topic, group, .. } => {
+            ("change group", format!("{group} of {topic}"))
+        }
         Define::RetryNow { topic, group } => ("retry events", format!("{group} of {topic}")),
         Define::Resend { topic, group, offset } => {
             ("resend event", format!("{} of {topic} to {group}", offset.0))

@@ -40,8 +40,8 @@ async fn invalid_change_names_its_value_and_leaves_the_batch_unapplied() {
     }
     let too_many = (0..=10_000).map(|n| put_user(&format!("u{n}"), &[])).collect();
     assert!(server.refusal(too_many).await.contains("too many users"));
-    let dry_run = server.identity.validate(&admin("root"), vec![put_user("ann", &[])]).await;
-    assert_eq!(dry_run, Ok(vec![Outcome::Created]));
+    let dry_run = server.identity.preview(&admin("root"), vec![put_user("ann", &[])]).await;
+    assert!(dry_run.is_ok_and(|(_, after)| after.user("ann").is_some()));
     let directory = server.identity.directory();
     assert_eq!((directory.revision(), directory.users().count(), directory.vhosts().count()), (0, 1, 1));
 }

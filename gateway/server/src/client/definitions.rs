@@ -1,4 +1,4 @@
-//! `framegate definitions`: exports and imports users, vhosts, policies and topology in RabbitMQ's format.
+//! `framegate definitions`: exports and imports what an operator configures, in RabbitMQ's format.
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -26,16 +26,20 @@ pub(crate) struct DefinitionsArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Export the definitions of the server, including password hashes, or those of the selected vhost.
+    /// Export the definitions of the server, or those of the selected vhost.
     Export {
         /// File to write, readable only by its owner if it is new [default: standard output].
         file: Option<PathBuf>,
+        /// Include the hashes of passwords and tokens, and the secrets of relays and webhooks, which another server
+        /// needs to create them.
+        #[arg(long)]
+        secrets: bool,
     },
-    /// Validate a definitions file and import it; nothing is deleted.
+    /// Create and update the objects of a definitions file; nothing is deleted.
     Import {
         /// File to read; `-` is standard input.
         file: PathBuf,
-        /// Only validate the definitions.
+        /// Only list the changes.
         #[arg(long)]
         dry_run: bool,
     },
@@ -43,16 +47,24 @@ enum Action {
 
 pub(super) fn definitions(args: &DefinitionsArgs) -> Result<Exit, FatalError> {
     match &args.action {
-        Action::Export { file } => export(&args.target, file.as_deref().filter(|file| *file != "-")),
+        Action::Export { file, secrets } => {
+            export(&args.target, file.as_deref().filter(|file| *file != "-"), *secrets)
+        }
         Action::Import { file, dry_run } => import(&args.target, file, *dry_run),
     }
 }
 
-fn export(target: &VhostTarget, file: Option<&Path>) -> Result<Exit, FatalError> {
+fn export(target: &VhostTarget, file: Option<&Path>, secrets: bool) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
-    let definitions = admin.get("definitions")?;
+    let definitions = admin.get(&with_query("definitions", &[("secrets", flag(secrets))]))?;
     warn_about_bindings(&definitions);
     let definitions = format!("{definitions:#}");
+    if !secrets && [r#""***""#, "***@"].iter().any(|omitted| definitions.contains(omitted)) {
+        terminal::warn(format_args!(
+            "the export has *** in place of secrets, so it cannot create their users, tokens, relays or webhooks on \
+             another server; pass --secrets to include them"
+        ));
+    }
     let Some(file) = file else { return print_lines([definitions]) };
     let opened = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
     opened
@@ -83,11 +95,15 @@ fn warn_about_bindings(definitions: &Value) {
     }
 }
 
-/// Imports a definitions file into a running server, and prints what the server does not enforce.
+/// Imports a definitions file into a running server, and prints the changes.
 pub(crate) fn import(target: &VhostTarget, file: &Path, dry_run: bool) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
     let report = send(&admin, &read_json(file)?, dry_run, false)?;
-    admin.show(&report, |report| format_report(report, dry_run))
+    admin.show(&report, |report: &Report| {
+        let changes = report.changes.iter().flat_map(Change::lines);
+        let unchanged = report.changes.is_empty().then(|| "no differences".to_owned());
+        changes.chain(unchanged).chain(format_report(report, dry_run)).collect()
+    })
 }
 
 /// Imports definitions, prints the warnings and returns the server's report.
@@ -106,6 +122,36 @@ pub(super) fn send(
 pub(super) struct Report {
     /// The number of objects of each kind.
     counts: Map<String, Value>,
+    #[serde(default)]
+    changes: Vec<Change>,
+}
+
+/// An object that an import creates or updates.
+#[derive(Default, Serialize, Deserialize)]
+struct Change {
+    action: String,
+    kind: String,
+    name: String,
+    vhost: Option<String>,
+    differences: Vec<Difference>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Difference {
+    setting: String,
+    from: String,
+    to: String,
+}
+
+impl Change {
+    fn lines(&self) -> Vec<String> {
+        let Self { action, kind, name, vhost, differences } = self;
+        let vhost = vhost.as_ref().map(|vhost| format!(" in vhost {vhost:?}")).unwrap_or_default();
+        let differences = differences.iter().map(|Difference { setting, from, to }| {
+            format!("  {}", text(&format!("{setting}: {from} -> {to}").into()))
+        });
+        [format!("{action} {kind} {name:?}{vhost}")].into_iter().chain(differences).collect()
+    }
 }
 
 pub(super) fn format_report(report: &Report, dry_run: bool) -> Vec<String> {

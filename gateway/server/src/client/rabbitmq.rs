@@ -196,7 +196,7 @@ pub(crate) fn import(
     let has_failed = queues.iter().any(|queue| matches!(queue.result, Some(Err(_))));
     // A shovel could deliver into a queue that would lose its messages.
     if !has_failed && !held_shovels.is_empty() {
-        definitions::send(&admin, &json!({"parameters": held_shovels}), false, false)?;
+        definitions::send(&admin, &json!({"parameters": held_shovels}), false, true)?;
     }
     if let Err(error) = count_left(&|| list(false), &mut queues) {
         terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));

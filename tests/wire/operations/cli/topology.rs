@@ -101,6 +101,22 @@ fn exported_definitions_import_into_another_server() {
     to.stdin(saved_on_windows).ok("definitions import -");
     assert_eq!(column(&to.json("queues")["queues"], "length_max"), [3]);
     to.prints("bindings --exchange amq.topic", "amq.topic q - orders.#");
+    to.prints(&format!("definitions import {file}"), "no differences");
+
+    let topic =
+        |age| json!({"framegate_topics": [{"vhost": "/", "name": "t", "age_ms_max": age}]}).to_string();
+    to.stdin(topic(1)).prints("definitions import -", r#"create topic "t" in vhost "/""#);
+    to.stdin(topic(2)).prints("definitions import - --dry-run", "age_ms_max: 1 -> 2");
+    let longer = from.ok("definitions export").replace(r#""x-max-length": 3"#, r#""x-max-length": 9"#);
+    to.stdin(longer).fails("definitions import -", 1, "cannot change x-max-length from 3 to 9");
+
+    source.admin().put("/users/ann", json!({"password": "example", "tags": ["administrator"]}));
+    let from = from.login("ann", "example");
+    let (_, public, warnings) = from.run("definitions export");
+    assert!(!public.contains("argon2") && warnings.contains("--secrets"), "{public}{warnings}");
+    to.stdin(public).fails("definitions import -", 1, "--secrets");
+    to.stdin(from.ok("definitions export --secrets")).prints("definitions import -", r#"create user "ann""#);
+    to.login("ann", "example").ok("users");
 }
 
 #[test]

@@ -23,7 +23,9 @@ fn import(server: &Server, query: &str, definitions: &Value) -> (u16, Value) {
 fn sample_imports_repeatably_and_survives_a_restart_and_a_round_trip() {
     let server = Server::start();
     let before = server.0.rabbitmq().expect(200, "GET /definitions", &Value::Null);
-    let (status, report) = import(&server, "dry_run=true", &sample());
+    let (status, mut report) = import(&server, "dry_run=true", &sample());
+    let changes = report.as_object_mut().and_then(|members| members.remove("changes")).expect("changes");
+    assert_eq!(column(&changes, "kind").iter().filter(|kind| **kind == "queue").count(), 4);
     let counts = json!({
         "vhosts": 3, "users": 4, "permissions": 5, "topic_permissions": 1, "policies": 1,
         "operator_policies": 1, "limits": 1, "exchanges": 4, "queues": 5, "bindings": 5,
@@ -145,7 +147,12 @@ fn import_into_one_vhost_reports_what_it_does_not_enforce() {
         ],
         "bindings": [{"source": "amq.rabbitmq.event", "destination": "lazy", "destination_type": "queue"}],
     });
-    let (status, report) = import(&server, "vhost=billing", &definitions);
+    let (status, problem) = import(&server, "vhost=billing", &definitions);
+    assert!(
+        status == 400 && problem.to_string().contains("cannot change durable from false to true"),
+        "{problem}"
+    );
+    let (status, report) = import(&server, "vhost=billing&keep_policies=true", &definitions);
     assert_eq!(status, 200, "{report}");
     assert_eq!(
         report["warnings"],

@@ -11,7 +11,7 @@ export const HELP = {
   cluster: ["Clustering", "docs/operations/cluster.md"],
   connections: ["Connecting clients", "docs/README.md#connect-existing-clients"],
   console: ["Web console", "docs/operations/console.md"],
-  definitions: ["Definitions", "docs/reference/cli.md#framegate-definitions"],
+  definitions: ["Definitions", "docs/operations/definitions.md"],
   engines: ["Kafka and RocketMQ", "docs/operations/engines.md"],
   exchanges: ["Exchanges and bindings", "docs/guides/concepts.md#routes-exchanges-and-bindings"],
   groups: ["Consumer groups", "docs/guides/concepts.md#consumer-groups"],

@@ -1,37 +1,34 @@
 // Exports and imports definitions in RabbitMQ's format.
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { admin, send } from "../api/client";
-import { vhost } from "../api/session";
+import { admin, reloadIdentity, send } from "../api/client";
+import { endSession, session, vhost } from "../api/session";
 import { type Action, ActionButton } from "../components/action";
 import { HelpLink } from "../components/help";
-import { Card, type Fact, Facts, Page, Tabs, useTab } from "../components/layout";
+import { ImportReport, type Report, reportForLogin } from "../components/import-report";
+import { Card, Page, Tabs, useTab } from "../components/layout";
 import { Loading } from "../components/states";
-import { count, errorText } from "../lib/format";
+import { errorText } from "../lib/format";
 
 /** A vhost, or `null` for the whole server. */
 type Scope = string | null;
 
-interface Report {
-  dry_run: boolean;
-  counts: Record<string, number>;
-  warnings: string[];
-}
+const LOGIN_CHECK_MS = 5000;
 
 const describe = (scope: Scope): string => (scope === null ? "the whole server" : `vhost “${scope}”`);
 
-function exporting(scope: Scope): Action {
+function exporting(scope: Scope, secrets: boolean): Action {
   return {
-    label: "Export",
+    label: secrets ? "Export with secrets" : "Export",
     async run() {
       // The file is not parsed, because JavaScript would round its 64-bit integers.
-      const response = await send("GET", "admin/v1/definitions", { params: { vhost: scope } });
+      const response = await send("GET", "admin/v1/definitions", { params: { vhost: scope, secrets } });
       const link = document.createElement("a");
       link.href = URL.createObjectURL(await response.blob());
       link.download = "definitions.json";
       link.click();
       URL.revokeObjectURL(link.href);
-      return `Exported the definitions of ${describe(scope)}.`;
+      return `Exported the definitions of ${describe(scope)} ${secrets ? "with" : "without"} secrets.`;
     },
   };
 }
@@ -44,25 +41,15 @@ const upload = (file: File, scope: Scope, dry_run: boolean, signal?: AbortSignal
     showsWarnings: true,
   });
 
-function Summary({ report }: { report: Report }): JSX.Element {
-  const counts = Object.entries(report.counts)
-    .filter(([, entries]) => entries > 0)
-    .map(([kind, entries]): Fact => [kind.replaceAll("_", " "), count(entries)]);
-  return (
-    <div class="report">
-      <p role="status">
-        {report.dry_run ? "The file is valid, and nothing has changed yet. It contains:" : "Imported:"}
-      </p>
-      <Facts items={counts} />
-      {report.warnings.length > 0 && (
-        <ul class="notice warn" aria-label="Warnings" tabIndex={0}>
-          {report.warnings.map((warning, index) => (
-            <li key={index}>{warning}</li>
-          ))}
-        </ul>
-      )}
-    </div>
-  );
+/** An import may end the login, as the first user of a server does. The login page then shows the outcome. */
+async function importFile(file: File, scope: Scope): Promise<Report> {
+  const report = await upload(file, scope, false).catch((error: unknown) => {
+    if (session.value.state === "out") endSession(errorText(error));
+    throw error;
+  });
+  await reloadIdentity(AbortSignal.timeout(LOGIN_CHECK_MS)).catch(() => {});
+  if (session.value.state === "out") reportForLogin.set(report);
+  return report;
 }
 
 /** Checks the file with a dry run, and then offers to import it. */
@@ -79,9 +66,9 @@ function Preview({ file, scope }: { file: File; scope: Scope }): JSX.Element {
     label: "Import",
     tone: "primary",
     title: `Import “${file.name}” into ${describe(scope)}?`,
-    description: "This overwrites users, permissions, policies, schemas and limits of the same name.",
+    description: "This makes the listed changes. A lower limit or retention removes messages at once.",
     async run() {
-      setReport(await upload(file, scope, false));
+      setReport(await importFile(file, scope));
       return `Imported “${file.name}”.`;
     },
   };
@@ -96,7 +83,7 @@ function Preview({ file, scope }: { file: File; scope: Scope }): JSX.Element {
   if (!report) return <Loading />;
   return (
     <>
-      <Summary report={report} />
+      <ImportReport report={report} />
       <div class="row">{report.dry_run && <ActionButton action={importing} />}</div>
     </>
   );
@@ -107,7 +94,7 @@ function Import({ scope }: { scope: Scope }): JSX.Element {
   return (
     <div class="card-body stack">
       <p class="muted">
-        The file is checked first. An import deletes nothing, and keeps existing queues and exchanges.
+        The changes are listed first. An import creates and updates objects, and deletes none.
         {scope !== null && ` Every entry goes into ${describe(scope)}.`}
       </p>
       <input
@@ -137,12 +124,14 @@ export function DefinitionsPage(): JSX.Element {
         <div class="card-body stack">
           <p class="muted">
             {scope === null
-              ? "Users, vhosts, permissions, policies, schemas, limits, exchanges, queues and bindings. The file contains password hashes, so keep it secret."
-              : `The policies, schemas, limits, exchanges, queues and bindings of ${describe(scope)}.`}{" "}
-            Only a backup has messages, tokens, routes and consumer groups.
+              ? "Users, tokens, permissions and vhosts, with everything that is configured in them."
+              : `Everything that is configured in ${describe(scope)}.`}{" "}
+            To create users, tokens, webhooks and relays on another server, export their secrets too, and keep the
+            file private. Only a backup has messages.
           </p>
           <div class="row">
-            <ActionButton action={exporting(scope)} />
+            <ActionButton action={exporting(scope, false)} />
+            <ActionButton action={exporting(scope, true)} />
           </div>
         </div>
       </Card>

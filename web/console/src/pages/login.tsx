@@ -6,6 +6,7 @@ import { basic } from "../api/session";
 import { type Field, Fields, Values } from "../components/form";
 import { HELP, HelpLink } from "../components/help";
 import { Brand } from "../components/icon";
+import { ReportForLogin } from "../components/import-report";
 import { errorText } from "../lib/format";
 
 const PASSWORD_FIELDS: Field[] = [
@@ -70,6 +71,7 @@ export function Login({ reason }: { reason?: string }): JSX.Element {
           Use a {usesToken ? "password" : "token"} instead
         </button>
       </form>
+      <ReportForLogin />
       <HelpLink help={HELP.login} />
     </main>
   );

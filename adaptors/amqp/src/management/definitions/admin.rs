@@ -10,11 +10,12 @@ use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::http::Query;
 use framegate_adaptor_api::openapi::{Document, Operation, closed};
 use framegate_broker::Name;
-use framegate_management::{AdminPlugin, Caller, Error};
+use framegate_management::{AdminPlugin, Caller, Error, Role};
 use serde_json::json;
 
+use super::Secrets;
 use super::export::export;
-use super::files::{SECTIONS, import_files};
+use super::files::{import_files, sections};
 use super::import::{Options, import};
 use crate::management::error::json_response;
 use crate::management::fields::parse_object;
@@ -47,12 +48,18 @@ fn vhost(query: &Query) -> Result<Option<Name>, Error> {
     Ok(query.get("vhost").map(Name::declared).transpose()?)
 }
 
+fn flag(query: &Query, name: &str) -> Result<bool, Error> {
+    let text = query.get(name).unwrap_or("false");
+    text.parse().map_err(|_| Error::invalid(format!("invalid {name} '{text:.40}': expected true or false")))
+}
+
 async fn export_definitions(
     Extension(caller): Extension<Caller>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, Error> {
-    let vhost = vhost(&Query::parse(query.as_deref()))?;
-    Ok(json_response(StatusCode::OK, &export(&caller, vhost.as_ref()).await?))
+    let query = Query::parse(query.as_deref());
+    let secrets = if flag(&query, "secrets")? { Secrets::All } else { Secrets::None };
+    Ok(json_response(StatusCode::OK, &export(&caller, vhost(&query)?.as_ref(), secrets).await?))
 }
 
 async fn import_definitions(
@@ -61,13 +68,16 @@ async fn import_definitions(
     body: Bytes,
 ) -> Result<Response, Error> {
     let query = Query::parse(query.as_deref());
-    let flag = |name: &str| {
-        let text = query.get(name).unwrap_or("false");
-        text.parse()
-            .map_err(|_| Error::invalid(format!("invalid {name} '{text:.40}': expected true or false")))
-    };
-    let options = Options { dry_run: flag("dry_run")?, keep_policies: flag("keep_policies")? };
+    let keep_policies = flag(&query, "keep_policies")?;
+    let options =
+        Options { dry_run: flag(&query, "dry_run")?, keep_policies, updates_existing: !keep_policies };
     let file = parse_object(&body).map_err(Error::invalid)?;
+    caller.require(Role::Administrator)?;
+    if options.updates_existing && sections().chain(["metadata"]).all(|section| file[section].is_null()) {
+        return Err(Error::invalid(
+            "the file has no definitions: expected a section such as queues or users",
+        ));
+    }
     let report = import(&caller, vhost(&query)?.as_ref(), &file, options).await?;
     Ok(json_response(StatusCode::OK, &json!(report)))
 }
@@ -86,32 +96,53 @@ fn describe(document: &mut Document) {
             .error_responses("Problem", &[400, 401, 403, 404, 503])
     };
     // The entries of a section follow RabbitMQ's rules, which allow unknown members.
-    let members = SECTIONS.into_iter().chain(DESCRIPTIONS).map(|name| (name, json!({})));
+    let members = sections().chain(DESCRIPTIONS).map(|name| (name, json!({})));
     let definitions = closed(&[], members.collect());
+    let text = json!({"type": "string"});
+    let difference = json!({
+        "type": "object",
+        "description": "A setting's value on the server and in the file, as JSON text or `none`. A secret is `***`.",
+        "required": ["setting", "from", "to"],
+        "properties": {"setting": text, "from": text, "to": text},
+    });
+    let change = json!({
+        "type": "object",
+        "required": ["action", "kind", "name", "differences"],
+        "properties": {
+            "action": {"type": "string", "enum": ["create", "update"]},
+            "kind": text,
+            "name": text,
+            "vhost": text,
+            "differences": {"type": "array", "items": difference},
+        },
+    });
     let report = json!({
         "type": "object",
-        "required": ["dry_run", "counts", "warnings"],
+        "required": ["dry_run", "counts", "changes", "warnings"],
         "properties": {
             "dry_run": {"type": "boolean"},
             "counts": {"type": "object", "additionalProperties": {"type": "integer"}},
+            "changes": {"type": "array", "items": change},
             "warnings": {"type": "array", "items": {"type": "string"}},
             "kept": {"type": "array", "items": {"type": "string"}},
         },
     });
-    let export = operation("exportDefinitions", "Export users, vhosts, policies and topology").response(
-        200,
-        "The definitions.",
-        [(JSON, definitions.clone())],
-    );
+    let export = operation("exportDefinitions", "Export definitions")
+        .query(
+            "secrets",
+            "Whether to include hashes, passwords and other secrets, instead of `***`.",
+            json!({"type": "boolean"}),
+        )
+        .response(200, "The definitions.", [(JSON, definitions.clone())]);
     let import = operation("importDefinitions", "Validate and import definitions")
-        .query("dry_run", "Whether to validate without changing anything.", json!({"type": "boolean"}))
+        .query("dry_run", "Whether to list the changes without making them.", json!({"type": "boolean"}))
         .query(
             "keep_policies",
-            "Whether to keep existing policies, refuse new ones in a vhost that has messages, and list what is `kept`.",
+            "Whether to keep existing policies, queues and exchanges, refuse new policies in a vhost that has messages, and list what is `kept`.",
             json!({"type": "boolean"}),
         )
         .body(true, [(JSON, definitions)])
-        .response(200, "The number of entries, and those that are not enforced.", [(JSON, report)])
+        .response(200, "The number of entries, the changes, and what is not enforced.", [(JSON, report)])
         .error_responses("Problem", &[409, 413, 429]);
     document.add("GET", PATH, export);
     document.add("POST", PATH, import);

@@ -9,16 +9,17 @@ use framegate_management::identity::{Change, Directory, GUEST, Source};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::files::origin;
-use super::{SCHEMAS, retries};
+use super::files::{self, origin};
+use super::findings::Findings;
+use super::{OMITTED, SCHEMAS, TOKENS, access, kinds, missing_secret, own_sections, retries};
 use crate::management::fields::Fields;
 use crate::management::limits::{MAX_CONNECTIONS, MAX_QUEUES, set_user_limit};
 use crate::management::policies::{OPERATOR_POLICY, VHOST_LIMITS};
-use crate::management::users::{ParseGrant, parse_permission, parse_topic_permission, parse_user};
+use crate::management::users::{
+    ALL_VHOSTS, ANY_VHOST, OWN_HASH, ParseGrant, parse_permission, parse_topic_permission, parse_user,
+};
 use crate::management::vhosts::parse_vhost;
 
-/// Errors and warnings beyond this number are only counted.
-const MESSAGES_MAX: usize = 1000;
 /// The kinds of entries that the report counts, in its order.
 const COUNTED: [&str; 10] = [
     "vhosts",
@@ -32,53 +33,9 @@ const COUNTED: [&str; 10] = [
     "queues",
     "bindings",
 ];
+/// Starts the names of the sections that only framegate has.
+const OWN_PREFIX: &str = "framegate_";
 const KNOWN_TAGS: [&str; 4] = ["administrator", "monitoring", "policymaker", "management"];
-
-/// A bounded list of messages.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Messages {
-    lines: Vec<String>,
-    omitted: usize,
-}
-
-impl Messages {
-    pub(super) fn push(&mut self, message: impl Display) {
-        if self.lines.len() < MESSAGES_MAX {
-            self.lines.push(message.to_string());
-        } else {
-            self.omitted += 1;
-        }
-    }
-
-    pub(super) fn append(&mut self, other: Self) {
-        other.lines.into_iter().for_each(|line| self.push(line));
-        self.omitted += other.omitted;
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
-    }
-
-    /// Returns at most `max` messages, followed by the number of the others.
-    pub(super) fn into_lines(mut self, max: usize) -> Vec<String> {
-        let omitted = self.omitted + self.lines.len().saturating_sub(max);
-        self.lines.truncate(max);
-        self.lines.extend((omitted > 0).then(|| format!("and {omitted} more")));
-        self.lines
-    }
-}
-
-/// What a check of definitions has found.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Findings {
-    /// Any error prevents the import.
-    pub(super) errors: Messages,
-    /// Entries that are skipped, kept as they are, or not enforced.
-    pub(super) warnings: Messages,
-    /// The entries that are kept with other settings, or whose policies tie. Unlike `warnings`, this list is complete.
-    #[serde(default)]
-    pub(super) kept: Vec<String>,
-}
 
 /// The entries that a vhost's shard checks and applies.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -92,6 +49,10 @@ pub(super) struct VhostEntries {
     /// Whether existing policies are kept, and new ones are refused if they tie or the vhost has messages.
     #[serde(default)]
     pub(super) keep_policies: bool,
+    /// Whether a queue, stream, exchange or shovel that exists with other settings is updated, or else is an error.
+    /// RabbitMQ keeps it.
+    #[serde(default)]
+    pub(super) updates_existing: bool,
     pub(super) exchanges: Vec<Value>,
     pub(super) queues: Vec<Value>,
     pub(super) bindings: Vec<Value>,
@@ -99,6 +60,15 @@ pub(super) struct VhostEntries {
     pub(super) shovels: Vec<Value>,
     #[serde(default)]
     pub(super) schemas: Vec<Value>,
+    /// The other sections that RabbitMQ ignores, by name.
+    #[serde(default)]
+    pub(super) sections: BTreeMap<String, Vec<Value>>,
+}
+
+impl VhostEntries {
+    pub(super) fn section(&self, name: &str) -> &[Value] {
+        self.sections.get(name).map_or(&[], Vec::as_slice)
+    }
 }
 
 /// A parsed definitions file.
@@ -106,6 +76,10 @@ pub(super) struct Document<'a> {
     directory: &'a Directory,
     /// The vhost that receives every entry, in the per-vhost form.
     target: Option<&'a str>,
+    /// The secrets of the stored tokens.
+    digests: BTreeMap<&'a str, &'a str>,
+    /// The permissions for every vhost that were read, by user and exchange. An export repeats them for each vhost.
+    everywhere: BTreeMap<(String, Option<String>), Value>,
     pub(super) changes: Vec<Change>,
     pub(super) vhosts: BTreeMap<String, VhostEntries>,
     pub(super) counts: Map<String, Value>,
@@ -119,27 +93,31 @@ impl<'a> Document<'a> {
         let mut document = Self {
             directory,
             target,
+            digests: directory.stored_tokens().map(|(token, digest)| (token.name.as_str(), digest)).collect(),
+            everywhere: BTreeMap::new(),
             changes: Vec::new(),
             vhosts: target.map(|vhost| (vhost.to_owned(), VhostEntries::default())).into_iter().collect(),
             counts: COUNTED.into_iter().map(|kind| (kind.to_owned(), 0.into())).collect(),
             findings: Findings::default(),
         };
         // The flag marks the sections that belong to the whole server.
-        let sections: [(&str, bool, ReadEntry<'a>); 11] = [
+        let sections: [(&str, bool, ReadEntry<'a>); 12] = [
             ("vhosts", true, Self::read_vhost),
             ("users", true, Self::read_user),
             ("permissions", true, |document, entry| document.read_grant(entry, parse_permission)),
             ("topic_permissions", true, |document, entry| document.read_grant(entry, parse_topic_permission)),
+            (TOKENS, true, Self::read_token),
             ("global_parameters", true, Self::read_global_parameter),
             ("parameters", false, Self::read_parameter),
             ("policies", false, |document, entry| document.add(entry, |vhost| &mut vhost.policies)),
             ("exchanges", false, |document, entry| document.add(entry, |vhost| &mut vhost.exchanges)),
             ("queues", false, |document, entry| document.add(entry, |vhost| &mut vhost.queues)),
             ("bindings", false, |document, entry| document.add(entry, |vhost| &mut vhost.bindings)),
-            (SCHEMAS, false, Self::read_schema),
+            (SCHEMAS, false, |document, entry| document.add(entry, |vhost| &mut vhost.schemas)),
         ];
         let file = Fields(file);
-        for (name, is_global, read) in sections {
+        let sections = sections.into_iter().map(|(name, is_global, read)| (name, is_global, Some(read)));
+        for (name, is_global, read) in sections.chain(own_sections().map(|name| (name, false, None))) {
             match file.get(name).map(Value::as_array) {
                 None => {}
                 Some(None) => {
@@ -156,10 +134,11 @@ impl<'a> Document<'a> {
         if retries::implies_default_limit(file.0) {
             document.vhosts.values_mut().for_each(|vhost| retries::add_default_limit(&mut vhost.queues));
         }
-        for (name, value) in
-            file.members().filter(|(name, _)| sections.iter().all(|(known, ..)| known != name))
+        for (name, value) in file.members().filter(|(name, _)| files::sections().all(|known| known != *name))
         {
-            if value.as_array().is_some_and(|entries| !entries.is_empty()) {
+            if name.starts_with(OWN_PREFIX) {
+                document.findings.errors.push(format_args!("{name:.80}: the section is unknown"));
+            } else if value.as_array().is_some_and(|entries| !entries.is_empty()) {
                 document.warn(format_args!("{name:.80}: skipped, because the section is unknown"));
             }
         }
@@ -170,16 +149,24 @@ impl<'a> Document<'a> {
         document
     }
 
-    fn read_section(&mut self, name: &str, entries: &[Value], read: ReadEntry<'a>) {
+    fn read_section(&mut self, name: &str, entries: &[Value], read: Option<ReadEntry<'a>>) {
+        // The report of a file without such a section, such as one of RabbitMQ, does not mention it.
+        let kind = name.strip_prefix(OWN_PREFIX).unwrap_or(name);
+        if kind != name {
+            self.counts.entry(kind).or_insert(Value::from(0));
+        }
         for (index, entry) in entries.iter().enumerate() {
             let entry = &*super::dialect::normalize(entry);
-            let result =
-                if entry.is_object() { read(self, Fields(entry)) } else { Err("expected an object".into()) };
+            let result = match read {
+                _ if !entry.is_object() => Err("expected an object".into()),
+                Some(read) => read(self, Fields(entry)),
+                None => self.read_own(name, Fields(entry)),
+            };
             result.unwrap_or_else(|error| match origin(entry) {
                 Some(origin) => self.findings.errors.push(format_args!("{origin}: {error}")),
                 None => self.findings.errors.push(format_args!("{name}[{index}]: {error}")),
             });
-            self.count(name);
+            self.count(kind);
         }
     }
 
@@ -199,12 +186,17 @@ impl<'a> Document<'a> {
             Some(target) => target,
             None => entry.required_text("vhost")?,
         };
+        self.check_vhost(name)?;
+        Ok((name.to_owned(), self.vhosts.entry(name.to_owned()).or_default()))
+    }
+
+    fn check_vhost(&self, name: &str) -> Result<(), String> {
         if !self.vhosts.contains_key(name) && self.directory.vhost(name).is_none() {
             // The file may well define a vhost with an invalid name.
             Name::declared(name).map_err(|error| format!("invalid vhost: {error}"))?;
             return Err(format!("vhost '{name:.255}' does not exist, and the file does not define it"));
         }
-        Ok((name.to_owned(), self.vhosts.entry(name.to_owned()).or_default()))
+        Ok(())
     }
 
     fn add(
@@ -216,11 +208,19 @@ impl<'a> Document<'a> {
         Ok(())
     }
 
-    fn read_schema(&mut self, entry: Fields<'_>) -> Result<(), String> {
-        // The report of a file without schemas, such as one of RabbitMQ, does not mention them.
-        self.counts.entry("schemas").or_insert(Value::from(0));
-        self.count("schemas");
-        self.add(entry, |vhost| &mut vhost.schemas)
+    fn read_own(&mut self, section: &str, entry: Fields<'_>) -> Result<(), String> {
+        if section == kinds::ROUTES.name {
+            for other in [entry.text("from_vhost")?, entry.text("to_vhost")?].into_iter().flatten() {
+                self.check_vhost(other)?;
+            }
+        }
+        self.vhost_of(entry)?.1.sections.entry(section.to_owned()).or_default().push(entry.0.clone());
+        Ok(())
+    }
+
+    fn read_token(&mut self, entry: Fields<'_>) -> Result<(), String> {
+        self.changes.extend(access::parse_token(entry.0, &self.digests)?);
+        Ok(())
     }
 
     fn read_vhost(&mut self, entry: Fields<'_>) -> Result<(), String> {
@@ -256,7 +256,17 @@ impl<'a> Document<'a> {
             self.warn(format_args!("user '{name}': skipped, because the configuration file defines it"));
             return Ok(());
         }
+        let has_password = self.directory.user(name).is_some_and(|user| user.password.is_some());
+        let is_given = |key| entry.get(key).is_some_and(|secret| secret != "");
+        if entry.secret(OWN_HASH)? == Some(OMITTED)
+            && !(has_password || is_given("password") || is_given("password_hash"))
+        {
+            return Err(format!("user '{name:.255}': {}", missing_secret("the password")));
+        }
         self.changes.extend(parse_user(name, entry)?);
+        if entry.get(ALL_VHOSTS).is_some() {
+            self.grant_everywhere(name, entry.object(ALL_VHOSTS)?, parse_permission)?;
+        }
         if name == GUEST {
             self.warn(format_args!("user '{GUEST}': can log in from loopback addresses only"));
         }
@@ -279,11 +289,40 @@ impl<'a> Document<'a> {
         let user = entry.required_text("user")?;
         let (vhost, _) = self.vhost_of(entry)?;
         let change = parse(user, &vhost, entry)?;
-        if self.is_configured(user) {
+        if !self.is_configured(user) && entry.flag(ALL_VHOSTS)? == Some(true) {
+            self.grant_everywhere(user, entry, parse)?;
+        } else if self.is_configured(user) {
             let reason = "because the configuration file defines the user";
             self.warn(format_args!("permission of user '{user}' in vhost '{vhost}': skipped, {reason}"));
         } else {
             self.changes.push(change);
+        }
+        Ok(())
+    }
+
+    fn grant_everywhere(&mut self, user: &str, entry: Fields<'_>, parse: ParseGrant) -> Result<(), String> {
+        let mut change = parse(user, "", entry)?;
+        let exchange = match &mut change {
+            Change::PutPermission { permission, .. } => {
+                ANY_VHOST.clone_into(&mut permission.vhost);
+                None
+            }
+            Change::PutTopicPermission { permission, .. } => {
+                ANY_VHOST.clone_into(&mut permission.vhost);
+                Some(permission.exchange.clone())
+            }
+            _ => None,
+        };
+        let grant = serde_json::json!(change);
+        match self.everywhere.insert((user.to_owned(), exchange), grant.clone()) {
+            None => self.changes.push(change),
+            Some(earlier) if earlier == grant => {}
+            Some(_) => {
+                return Err(format!(
+                    "it differs from another entry of user '{user:.255}' with {ALL_VHOSTS}; remove that member to \
+                     set the permission of one vhost"
+                ));
+            }
         }
         Ok(())
     }

@@ -8,11 +8,11 @@ use framegate_management::{Caller, Error};
 use serde_json::{Map, Value};
 
 use super::import::{Options, import};
-use super::{SCHEMAS, retries};
+use super::{SCHEMAS, TOKENS, own_sections, retries};
 
 /// The member with which an entry of the merged document names its file and position.
 pub(super) const ORIGIN: &str = "framegate_origin";
-pub(super) const SECTIONS: [&str; 11] = [
+const SECTIONS: [&str; 12] = [
     "vhosts",
     "users",
     "permissions",
@@ -24,7 +24,13 @@ pub(super) const SECTIONS: [&str; 11] = [
     "queues",
     "bindings",
     SCHEMAS,
+    TOKENS,
 ];
+
+/// Returns the names of all sections.
+pub(super) fn sections() -> impl Iterator<Item = &'static str> {
+    SECTIONS.into_iter().chain(own_sections())
+}
 
 pub(super) async fn import_files(caller: Caller, files: Vec<(String, Value)>) -> Result<(), Error> {
     import(&caller, None, &merge(files).map_err(Error::invalid)?, Options::default()).await.map(drop)
@@ -37,7 +43,7 @@ fn merge(files: Vec<(String, Value)>) -> Result<Value, String> {
         let has_default_limit = retries::implies_default_limit(&content);
         let Value::Object(sections) = content else { return Err(format!("{file}: expected a JSON object")) };
         for (section, entries) in sections {
-            let is_known = SECTIONS.contains(&section.as_str());
+            let is_known = self::sections().any(|known| known == section);
             let mut entries = match entries {
                 Value::Array(entries) => entries,
                 other if is_known && !other.is_null() => {

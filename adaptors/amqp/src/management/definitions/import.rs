@@ -10,10 +10,12 @@ use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardServ
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::document::{Document, Findings, VhostEntries};
+use super::document::{Document, VhostEntries};
+use super::findings::{Findings, ObjectChange};
+use super::kinds::{self, Scope};
 use super::pause::RelayPause;
-use super::shovels;
 use super::topology::Plan;
+use super::{access, outdated_owner, shovels};
 use crate::management::request::identity;
 
 /// The errors in one response.
@@ -29,6 +31,8 @@ pub(super) struct Report {
     dry_run: bool,
     /// The number of entries in the file, by kind.
     counts: Map<String, Value>,
+    /// The objects that the import creates or changes.
+    changes: Vec<ObjectChange>,
     /// The entries that are skipped, kept as they are, or not enforced.
     warnings: Vec<String>,
     /// With `keep_policies`, all entries that are kept with other settings, or whose policies tie.
@@ -41,16 +45,18 @@ pub(super) struct Options {
     pub(super) dry_run: bool,
     /// See [`VhostEntries::keep_policies`].
     pub(super) keep_policies: bool,
+    /// See [`VhostEntries::updates_existing`].
+    pub(super) updates_existing: bool,
 }
 
 /// Imports `file` into `vhost`, which must be on the caller's shard, or else into the whole server.
 ///
-/// Fails with 400 and without any change if the file is invalid.
+/// Fails with 400 and without any change if the file is invalid, or has an entry that cannot be applied.
 pub(super) async fn import(
     caller: &Caller,
     vhost: Option<&Name>,
     file: &Value,
-    Options { dry_run, keep_policies }: Options,
+    Options { dry_run, keep_policies, updates_existing }: Options,
 ) -> Result<Report, Error> {
     caller.require(Role::Administrator)?;
     vhost.map(|vhost| caller.vhost(vhost)).transpose()?;
@@ -58,13 +64,14 @@ pub(super) async fn import(
     let identity = identity(caller.management())?;
     let shards = caller.management().shards();
     let directory = identity.directory();
-    let Document { changes, vhosts, counts, mut findings, .. } =
+    let Document { mut changes, vhosts, counts, mut findings, .. } =
         Document::parse(file, vhost.map(Name::as_str), &directory);
     let mut calls = BTreeMap::<u16, ImportShard>::new();
     for (name, mut entries) in vhosts {
         let stored = || directory.vhost(&name)?.default_queue_type.clone();
         entries.default_queue_type = entries.default_queue_type.or_else(stored);
         entries.keep_policies = keep_policies;
+        entries.updates_existing = updates_existing;
         if !entries.shovels.is_empty() {
             let own = Name::new(&name)?;
             shovels::retain_permitted(caller.principal(), &own, &mut entries.shovels, &mut findings);
@@ -74,14 +81,21 @@ pub(super) async fn import(
 
     // An entry that could not be parsed would cause misleading errors about the entries that refer to it.
     if findings.errors.is_empty() && !changes.is_empty() {
-        match identity.validate(caller.principal(), changes.clone()).await {
-            Ok(_) => {}
+        match identity.preview(caller.principal(), changes.clone()).await {
+            Ok((hashed, after)) => {
+                changes = hashed;
+                access::compare(&directory, &after, &mut findings);
+            }
             Err(error @ IdentityError::Unavailable(_)) => return Err(error.into()),
             Err(error) => findings.errors.push(error),
         }
     }
     for (shard, call) in &calls {
         let mut found = shards.call(*shard, call.clone()).await?;
+        if !found.knows_own_sections && call.vhosts.iter().any(|(_, entries)| !entries.sections.is_empty()) {
+            return Err(outdated_owner());
+        }
+        findings.changes.append(&mut found.changes);
         if keep_policies {
             findings.kept.append(&mut found.kept);
         }
@@ -91,8 +105,8 @@ pub(super) async fn import(
     if !findings.errors.is_empty() {
         return Err(Error::invalid(findings.errors.into_lines(ERRORS_MAX).join("\n")));
     }
-    let report =
-        Report { dry_run, counts, warnings: findings.warnings.into_lines(usize::MAX), kept: findings.kept };
+    let warnings = findings.warnings.into_lines(usize::MAX);
+    let report = Report { dry_run, counts, changes: findings.changes, warnings, kept: findings.kept };
     if dry_run {
         return Ok(report);
     }
@@ -105,20 +119,20 @@ pub(super) async fn import(
     for warning in report.warnings.iter().take(LOGGED_WARNINGS_MAX) {
         tracing::warn!(warning, "definitions were not imported exactly");
     }
-    // A shovel starts at once, and discards what its target cannot route yet. That target may be in any vhost.
-    let shovel_calls: Vec<_> = calls
+    // A route starts at once, and discards what its target cannot route yet. That target may be in any vhost.
+    let route_calls: Vec<_> = calls
         .iter_mut()
-        .map(|(shard, call)| (*shard, call.take_shovels()))
+        .map(|(shard, call)| (*shard, call.take_routes()))
         .filter(|(_, call)| !call.vhosts.is_empty())
         .collect();
-    for step in [calls.into_iter().collect(), shovel_calls] {
+    for step in [calls.into_iter().collect(), route_calls] {
         for (shard, call) in step {
             shards.call(shard, ImportShard { apply: true, ..call }).await.map_err(|error| {
                 let message = format!("the import stopped after some changes, and can be repeated: {error}");
                 Error::new(error.status(), error.code(), message)
             })?;
         }
-        // Adding a shovel may connect to a vhost.
+        // Adding a route may connect to a vhost.
         drop(pause.take());
     }
     Ok(report)
@@ -136,13 +150,16 @@ struct ImportShard {
 }
 
 impl ImportShard {
-    /// Moves the shovels into a call of their own.
-    fn take_shovels(&mut self) -> Self {
+    /// Moves the routes and shovels into a call of their own.
+    fn take_routes(&mut self) -> Self {
         let mut call = Self::default();
         for (name, entries) in &mut self.vhosts {
             let shovels = std::mem::take(&mut entries.shovels);
-            if !shovels.is_empty() {
-                call.vhosts.push((name.clone(), VhostEntries { shovels, ..VhostEntries::default() }));
+            let sections = BTreeMap::from_iter(entries.sections.remove_entry(kinds::ROUTES.name));
+            if !shovels.is_empty() || !sections.is_empty() {
+                let updates_existing = entries.updates_existing;
+                let routes = VhostEntries { shovels, sections, updates_existing, ..VhostEntries::default() };
+                call.vhosts.push((name.clone(), routes));
             }
         }
         call
@@ -156,22 +173,24 @@ impl ShardCall for ImportShard {
     type Output = Findings;
 
     async fn run(self, shard: Management) -> Result<Findings, Error> {
-        let mut findings = Findings::default();
+        let mut findings = Findings { knows_own_sections: true, ..Findings::default() };
         for (name, entries) in &self.vhosts {
-            let mut plan = Plan::new(&shard, Name::new(name)?, entries, &mut findings).await?;
+            let vhost = Name::new(name)?;
+            let mut plan = Plan::new(&shard, vhost.clone(), entries, &mut findings).await?;
             let streams = std::mem::take(&mut plan.streams);
-            if !self.apply {
-                shovels::import(&shard, &Name::new(name)?, &entries.shovels, &streams, false, &mut findings)
-                    .await?;
-                continue;
+            let exchanges = std::mem::take(&mut plan.exchanges);
+            if self.apply && findings.errors.is_empty() {
+                plan.apply(&shard).await?;
+            }
+            let scope = Scope { shard: &shard, vhost: &vhost, exchanges: &exchanges };
+            for section in kinds::ALL.iter().filter(|section| entries.sections.contains_key(section.name)) {
+                (section.import)(scope, entries.section(section.name), self.apply, &mut findings).await?;
             }
             // The vhost has changed since the check.
-            if !findings.errors.is_empty() {
+            if self.apply && !findings.errors.is_empty() {
                 return Err(Error::conflict(findings.errors.into_lines(ERRORS_MAX).join("\n")));
             }
-            plan.apply(&shard).await?;
-            shovels::import(&shard, &Name::new(name)?, &entries.shovels, &streams, true, &mut findings)
-                .await?;
+            shovels::import(&shard, &vhost, entries, &streams, self.apply, &mut findings).await?;
         }
         Ok(findings)
     }

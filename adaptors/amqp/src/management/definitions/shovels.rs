@@ -19,7 +19,9 @@ use framegate_broker::{Name, Principal};
 use framegate_management::{Error, Management};
 use serde_json::Value;
 
-use super::document::Findings;
+use super::document::VhostEntries;
+use super::findings::{Findings, concealed_differences};
+use super::kinds::route_entry;
 use super::unrestricted;
 use crate::client::local_vhost;
 use crate::management::fields::Fields;
@@ -70,7 +72,7 @@ pub(super) fn retain_permitted(
 pub(super) async fn import(
     shard: &Management,
     vhost: &Name,
-    shovels: &[Value],
+    VhostEntries { shovels, updates_existing, .. }: &VhostEntries,
     streams: &HashSet<Name>,
     apply: bool,
     findings: &mut Findings,
@@ -87,25 +89,43 @@ pub(super) async fn import(
     // RabbitMQ deletes a shovel that has finished, so its route is in the way of no other.
     let mut existing = Vec::new();
     let mut finished = HashSet::new();
+    let mut replaceable = HashSet::new();
     for route in routes.list(&principal, vhost).await.unwrap_or_default() {
         match route.state {
             RouteState::Draining => {}
             RouteState::Finished if route.origin == RouteOrigin::Api => {
                 finished.insert(route.spec.name());
             }
-            _ => existing.push(route.spec),
+            _ => {
+                if *updates_existing && route.origin == RouteOrigin::Api {
+                    replaceable.insert(route.spec.name());
+                }
+                existing.push(route.spec);
+            }
         }
     }
     let hooks = route_hooks(Converter::default());
     for shovel in shovels {
         let name = shovel["name"].as_str().unwrap_or_default();
         let mut notes = Vec::new();
+        let mut replaces = false;
         let route = convert(name, vhost, Fields(&shovel["value"]), &mut notes).and_then(|spec| {
             validate(std::slice::from_ref(&spec), &[vhost.to_string()], &hooks)
                 .map_err(|(_, error)| error.to_string())?;
             check_streams(&spec, streams)?;
-            match existing.iter().find(|route| route.name == spec.name) {
-                Some(route) if *route == spec => {}
+            let index = existing.iter().position(|route| route.name == spec.name);
+            match index.map(|index| (index, &existing[index])) {
+                Some((_, route)) if *route == spec => {}
+                Some((index, route)) if replaceable.remove(name) => {
+                    let others = existing.iter().filter(|other| other.name != spec.name);
+                    check_relays(others.collect(), &spec, &hooks).map_err(|error| error.to_string())?;
+                    let [whole, shown] =
+                        [true, false].map(|all| [route, &spec].map(|spec| route_entry(spec, all)));
+                    let differences = concealed_differences(whole.each_ref(), shown.each_ref());
+                    findings.change("route", name, Some(vhost), Some(differences));
+                    existing[index] = spec.clone();
+                    replaces = true;
+                }
                 Some(_) => {
                     findings.kept.push(format!("shovel '{name}' in vhost '{vhost}'"));
                     return Err("a route of that name exists with other settings".to_owned());
@@ -116,12 +136,14 @@ pub(super) async fn import(
                 None => {
                     check_relays(existing.iter().collect(), &spec, &hooks)
                         .map_err(|error| error.to_string())?;
+                    findings.change("route", name, Some(vhost), None);
                     existing.push(spec.clone());
                 }
             }
             Ok(spec)
         });
         match route {
+            Ok(spec) if apply && replaces => routes.put_all(vhost, &[spec]).await?,
             Ok(spec) if apply => {
                 if finished.remove(name) {
                     routes.delete(&principal, vhost, name, false).await?;

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use framegate_broker::policy::Policy;
 use framegate_broker::{Name, QueueType};
 
-use super::document::Findings;
+use super::findings::Findings;
 
 /// The policies of one vhost in the imported file.
 #[derive(Default)]

@@ -1,37 +1,36 @@
-//! Checks the policies, schemas, exchanges, queues and bindings of one vhost against its current state, and creates
-//! those that are missing.
+//! Checks the policies, schemas, exchanges, queues and bindings of one vhost against its current state, creates
+//! those that are missing, and updates those that can be changed in place.
+
+pub(super) mod topics;
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use framegate_broker::limits::SCHEMAS_MAX;
 use framegate_broker::policy::{Policy, PolicyKind};
-use framegate_broker::routes::relay;
 use framegate_broker::schema::Schema;
 use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
-    Kind, Name, QueueSpec, QueueType, Request, ReservedNames, TopicSpec,
+    Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
 };
 use framegate_management::internal::{SCHEMA_COMPILER, schema_warnings};
 use framegate_management::{Error, Management};
 use futures_util::future::{join_all, try_join_all};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::task::coop::consume_budget;
 
-use super::document::{Findings, VhostEntries};
-use super::export::{DEFAULT_AGE, DEFAULT_BYTES};
+use super::document::VhostEntries;
 use super::files::{ORIGIN, origin};
+use super::findings::{Difference, Findings, differences, refusal};
 use super::ties::Ties;
-use super::{Objects, RESERVED_PREFIX, dialect, retries, unrestricted};
-use crate::client::SESSION_QUEUES;
+use super::{BATCH_SIZE, BINDINGS, Objects, TOPICS, dialect, is_reserved, kinds, retries, unrestricted};
+use crate::arguments::QUEUE_TYPE;
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
 use crate::management::fields::Fields;
 use crate::management::queues::parse_queue;
 use crate::management::tables::arguments_to_json;
 
-/// Declarations that are in flight together, so that they share a sync.
-const BATCH_SIZE: usize = 128;
 /// As in RabbitMQ, an entry without `durable` is durable, although a `PUT` without it is not.
 const DEFAULT_DURABLE: bool = true;
 /// How long a shard may take to serve a vhost that the import has just created.
@@ -56,6 +55,9 @@ pub(super) struct Plan {
     interim_max_queues: Option<u64>,
     /// The streams that exist or are planned.
     pub(super) streams: HashSet<Name>,
+    /// The exchanges that exist or are planned.
+    pub(super) exchanges: HashSet<Name>,
+    retentions: Vec<TopicSpec>,
     policies: Vec<Policy>,
     schemas: HashMap<Name, Schema>,
     /// Passive declarations of the queues that exist, which keep obliterated ones from being reclaimed.
@@ -80,6 +82,8 @@ impl Plan {
             max_queues,
             interim_max_queues: None,
             streams: HashSet::new(),
+            exchanges: HashSet::new(),
+            retentions: Vec::new(),
             policies: Vec::new(),
             schemas: HashMap::new(),
             existing: Vec::new(),
@@ -89,6 +93,9 @@ impl Plan {
         let mut planner = Planner::new(plan, shard, &current, findings);
         planner.default_type =
             entries.default_queue_type.as_deref().and_then(QueueType::parse).unwrap_or_default();
+        planner.updates_existing = entries.updates_existing;
+        let job_queues = entries.section(kinds::JOB_QUEUES.name);
+        planner.job_queues = job_queues.iter().filter_map(|entry| entry["name"].as_str()).collect();
         if entries.keep_policies {
             let store = shard.broker().admin().policies(&planner.plan.vhost);
             planner.kept_policies =
@@ -103,9 +110,13 @@ impl Plan {
         planner.check("schema", &entries.schemas, Planner::add_schema);
         planner.check("exchange", &entries.exchanges, Planner::add_exchange);
         planner.check("queue", &entries.queues, Planner::add_queue);
+        planner.check("job queue", job_queues, Planner::add_job_queue);
+        planner.check("topic", entries.section(TOPICS), Planner::add_topic);
         planner.check("binding", &entries.bindings, Planner::add_binding);
+        planner.check("binding", entries.section(BINDINGS), Planner::add_binding);
         planner.check_limits(shard, &current);
         planner.check_ties().await;
+        planner.plan.exchanges = planner.exchanges.into_keys().collect();
         for (name, declared) in planner.queues {
             if matches!(declared, Declared::Stream(_)) && !planner.implicit_topics.contains(&name) {
                 planner.plan.streams.insert(name);
@@ -149,17 +160,11 @@ impl Plan {
         if !self.policies.is_empty() {
             store.put_all(self.policies).await?;
         }
+        for TopicSpec { name, age_ms_max, bytes_max } in self.retentions {
+            store.set_topic_retention(&name, Some(age_ms_max), Some(bytes_max)).await?;
+        }
         Ok(())
     }
-}
-
-/// Returns whether the name of a queue or exchange belongs to a server, a relay or one of RabbitMQ's MQTT sessions.
-/// A copy of a relay's or a session's queue would fill without a consumer.
-fn is_reserved(kind: &str, name: &str) -> bool {
-    let is_session = SESSION_QUEUES.iter().any(|prefix| name.starts_with(prefix));
-    name.starts_with(RESERVED_PREFIX)
-        || (kind == "queue"
-            && (is_session || relay::is_queue(name) || ReservedNames::is_internal_queue(name)))
 }
 
 /// A queue or a stream, for comparing two declarations.
@@ -178,12 +183,36 @@ impl Declared {
             _ => false,
         }
     }
+
+    /// Returns what a conflict names.
+    fn settings(&self) -> Value {
+        let Self::Queue(spec) = self else { return json!({QUEUE_TYPE: QueueType::Stream.as_str()}) };
+        let mut settings = json!({"arguments": spec.properties.declared_arguments()});
+        retries::export(&spec.properties, &mut settings);
+        let mut settings = settings.as_object().cloned().unwrap_or_default();
+        if let Some(Value::Object(arguments)) = settings.shift_remove("arguments") {
+            settings.extend(arguments);
+        }
+        settings.entry(QUEUE_TYPE).or_insert_with(|| QueueType::Classic.as_str().into());
+        let flags =
+            [("durable", spec.durable), ("auto_delete", spec.auto_delete), ("exclusive", spec.exclusive)];
+        settings.extend(flags.map(|(name, flag)| (name.to_owned(), flag.into())));
+        settings.into()
+    }
 }
 
 /// Builds a [`Plan`]. Its tables hold the objects that exist or are planned.
 struct Planner<'a> {
     plan: Plan,
+    shard: &'a Management,
     default_type: QueueType,
+    updates_existing: bool,
+    /// The names in the file's section of job queues.
+    job_queues: HashSet<&'a str>,
+    /// Each topic's own retention.
+    topics: HashMap<Name, TopicSpec>,
+    /// The topics that the entries so far have defined.
+    defined_topics: HashSet<Name>,
     /// The existing policies, if they must not be overwritten.
     kept_policies: Option<Vec<Policy>>,
     refuses_new_policies: bool,
@@ -201,7 +230,7 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(plan: Plan, shard: &Management, current: &Objects, findings: &'a mut Findings) -> Self {
+    fn new(plan: Plan, shard: &'a Management, current: &Objects, findings: &'a mut Findings) -> Self {
         let built_in = BUILT_IN.into_iter().map(|(name, kind)| {
             let name = Name::from_static(name);
             ExchangeSpec { name, kind, durable: true, auto_delete: false, internal: false, alternate: None }
@@ -241,7 +270,16 @@ impl<'a> Planner<'a> {
             })
         });
         let topics = current.topics.iter().map(|topic| topic.name.clone());
+        let retention = |name: Name| {
+            let implicit = || TopicSpec { name: name.clone(), age_ms_max: None, bytes_max: None };
+            (name.clone(), store.declared_retention(&name).unwrap_or_else(implicit))
+        };
         Self {
+            shard,
+            updates_existing: false,
+            job_queues: HashSet::new(),
+            topics: topics.clone().map(retention).collect(),
+            defined_topics: HashSet::new(),
             implicit_topics: topics.filter(|name| store.declared_retention(name).is_none()).collect(),
             exchanges: built_in.chain(exchanges).map(|spec| (spec.name.clone(), spec)).collect(),
             queues: streams.chain(queues).collect(),
@@ -311,7 +349,21 @@ impl<'a> Planner<'a> {
                         .to_owned(),
                 );
             }
-            None => self.plan.policies.push(policy),
+            None => {
+                let settings = |policy: &Policy| {
+                    let mut settings = policy.to_json();
+                    policy.marks().into_iter().for_each(|mark| settings[mark] = true.into());
+                    settings
+                };
+                let current = self.shard.broker().admin().policies(&self.plan.vhost).get(kind, policy.name());
+                let noun = if kind == PolicyKind::Regular { "policy" } else { "operator policy" };
+                self.record(
+                    noun,
+                    policy.name(),
+                    current.map(|old| differences(&settings(&old), &settings(&policy))),
+                );
+                self.plan.policies.push(policy);
+            }
         }
         Ok(())
     }
@@ -322,12 +374,22 @@ impl<'a> Planner<'a> {
         let schema = Schema::from_json(entry.required_text("name")?, &members.into(), SCHEMA_COMPILER)
             .map_err(|error| error.to_string())?;
         self.notes.extend_from_slice(schema_warnings(schema.document()).as_slice());
+        let current = self.shard.broker().admin().schemas(&self.plan.vhost).get(schema.name());
+        self.record(
+            "schema",
+            schema.name(),
+            current.map(|old| differences(&old.to_json(), &schema.to_json())),
+        );
         self.plan.schemas.insert(schema.name().clone(), schema);
         Ok(())
     }
 
     /// Warns of the kept policies that the file lacks, because they may take the place of its own.
     fn note_other_policies(&mut self, entries: &VhostEntries) {
+        // A migration sends its shovels separately, after it has been warned.
+        if entries.queues.is_empty() && !entries.shovels.is_empty() {
+            return;
+        }
         for policy in self.kept_policies.as_deref().unwrap_or_default() {
             let (noun, imported) = match policy.kind() {
                 PolicyKind::Regular => ("policy", &entries.policies),
@@ -359,6 +421,10 @@ impl<'a> Planner<'a> {
         }
     }
 
+    fn record(&mut self, kind: &str, name: &str, differences: Option<Vec<Difference>>) {
+        self.findings.change(kind, name, Some(&self.plan.vhost), differences);
+    }
+
     fn add_exchange(&mut self, entry: Fields<'_>) -> Result<(), String> {
         let Some(name) = self.name("exchange", entry)? else { return Ok(()) };
         let spec = parse_exchange(
@@ -369,8 +435,12 @@ impl<'a> Planner<'a> {
             &mut note_ignored(&mut self.notes),
         )?;
         match self.exchanges.get(&name) {
+            Some(current) if self.updates_existing && *current != spec => {
+                return Err(refusal(&differences(&exchange_settings(current), &exchange_settings(&spec))));
+            }
             Some(current) => self.note_if_different(*current == spec),
             None => {
+                self.record("exchange", &name, None);
                 self.exchanges.insert(name, spec.clone());
                 self.plan.objects.push(Define::Exchange(spec));
             }
@@ -409,32 +479,68 @@ impl<'a> Planner<'a> {
             }
             _ => return Ok(()),
         };
+        // A topic that is no stream does not keep a queue from having its name.
         let is_unrelated = |current: &Declared| {
             matches!((current, &declared), (Declared::Stream(_), Declared::Queue(_)))
-                && self.implicit_topics.contains(&name)
+                && !self.topics.get(&name).is_some_and(TopicSpec::is_stream)
         };
-        match self.queues.get(&name).filter(|current| !is_unrelated(current)) {
-            Some(current) => {
+        match (self.queues.get(&name).filter(|current| !is_unrelated(current)), &declared) {
+            (Some(Declared::Stream(_)), Declared::Stream(spec)) if self.updates_existing => {
+                return self.update_stream(topics::without_defaults(spec.clone(), entry)?);
+            }
+            (Some(current), _) if self.updates_existing && !current.accepts(&declared) => {
+                let mut found = differences(&current.settings(), &declared.settings());
+                if matches!((current, &declared), (Declared::Stream(_), _) | (_, Declared::Stream(_))) {
+                    found.retain(|difference| difference.setting == QUEUE_TYPE);
+                }
+                return Err(refusal(&found));
+            }
+            (Some(current), _) => {
                 if matches!(current, Declared::Queue(_)) {
                     self.plan.existing.push(Define::QueuePassive(name.clone()));
                 }
                 self.note_if_different(current.accepts(&declared));
+                return Ok(());
             }
-            None => {
-                if let Define::Queue(spec) = &define {
-                    spec.properties.check_arguments_size().map_err(|error| error.to_string())?;
-                }
-                let default_age = entry.flag(DEFAULT_AGE)?;
-                let default_bytes = entry.flag(DEFAULT_BYTES)?;
-                if let Some(mut topic) = define.declared_topic()
-                    && [default_age, default_bytes].contains(&Some(true))
-                {
-                    topic.age_ms_max.take_if(|_| default_age == Some(true));
-                    topic.bytes_max.take_if(|_| default_bytes == Some(true));
-                    define = Define::Topic(topic);
-                }
-                self.queues.insert(name, declared);
-                self.plan.objects.push(define);
+            (None, _) => {}
+        }
+        if let Define::Queue(spec) = &define {
+            spec.properties.check_arguments_size().map_err(|error| error.to_string())?;
+        }
+        if let Declared::Stream(spec) = &declared {
+            let topic = topics::without_defaults(spec.clone(), entry)?;
+            if topic != *spec {
+                define = Define::Topic(topic.clone());
+            }
+            self.defined_topics.insert(name.clone());
+            self.topics.insert(name.clone(), topic);
+            self.record("topic", &name, None);
+        } else {
+            if let Define::Queue(spec) = &mut define
+                && self.job_queues.contains(name.as_str())
+            {
+                order_as_jobs(spec);
+            }
+            self.record("queue", &name, None);
+        }
+        self.queues.insert(name, declared);
+        self.plan.objects.push(define);
+        Ok(())
+    }
+
+    /// Plans the queue of a job queue, unless that exists or has an entry of its own.
+    fn add_job_queue(&mut self, entry: Fields<'_>) -> Result<(), String> {
+        let name = Name::declared(entry.required_text("name")?).map_err(|error| error.to_string())?;
+        match self.queues.get(&name) {
+            _ if is_reserved("queue", &name) => return Err("the name is reserved".to_owned()),
+            Some(Declared::Queue(spec)) if spec.durable && !spec.exclusive => {}
+            Some(Declared::Queue(_)) => return Err("its queue is exclusive or not durable".to_owned()),
+            _ if self.invalid.contains(&("queue", name.to_string())) => {}
+            _ => {
+                let mut spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
+                order_as_jobs(&mut spec);
+                self.queues.insert(name, Declared::Queue(spec.clone()));
+                self.plan.objects.push(Define::Queue(spec));
             }
         }
         Ok(())
@@ -445,18 +551,25 @@ impl<'a> Planner<'a> {
         entry.required_text("destination")?;
         let source = entry.name("source")?;
         let name = entry.name("destination")?;
-        let (target, has_target) = match entry.required_text("destination_type")? {
+        let destination_type = entry.required_text("destination_type")?;
+        let (target, has_target) = match destination_type {
             "queue" if matches!(self.queues.get(&name), Some(Declared::Queue(queue)) if queue.exclusive) => {
                 return Err("the queue is exclusive to a connection".to_owned());
             }
-            "queue" => (BindTarget::Queue(name.clone()), self.queues.contains_key(&name)),
+            "queue" if matches!(self.queues.get(&name), Some(Declared::Queue(_))) => {
+                (BindTarget::Queue(name.clone()), true)
+            }
+            "queue" | "topic" if self.topics.contains_key(&name) => (BindTarget::Topic(name.clone()), true),
+            "queue" | "topic" => (BindTarget::Queue(name.clone()), false),
             "exchange" => (BindTarget::Exchange(name.clone()), self.exchanges.contains_key(&name)),
             other => {
-                return Err(format!("invalid destination_type '{other:.40}': expected queue or exchange"));
+                return Err(format!(
+                    "invalid destination_type '{other:.40}': expected queue, exchange or topic"
+                ));
             }
         };
         let mut binding = parse_binding(source.clone(), target, entry)?;
-        let kind = destination(&binding.target).0;
+        let kind = if destination_type == "topic" { "topic" } else { destination(&binding.target).0 };
         if source.is_empty() && kind == "queue" && binding.key == name {
             return Ok(());
         }
@@ -475,6 +588,7 @@ impl<'a> Planner<'a> {
                 }
                 exchange.kind.check_binding(&binding).map_err(|error| error.to_string())?;
                 if self.bindings.insert(binding_key(&binding)) {
+                    self.record("binding", &format!("{source} to {name} with key {}", binding.key), None);
                     self.plan.bindings.push(Define::Bind(binding));
                 }
                 return Ok(());
@@ -514,6 +628,16 @@ impl<'a> Planner<'a> {
     fn check_limits(&mut self, shard: &Management, current: &Objects) {
         let limits = shard.broker().limits();
         let plan = &mut self.plan;
+        if let Some(max) = plan.max_queues {
+            let [old, new] = [shard.broker().admin().policies(&plan.vhost).max_queues(), max];
+            let found = differences(&json!({"value": old}), &json!({"value": new}));
+            self.findings.change(
+                "limit",
+                "max-queues",
+                Some(&plan.vhost),
+                (old.is_some() || new.is_none()).then_some(found),
+            );
+        }
         let own_max =
             plan.max_queues.unwrap_or_else(|| shard.broker().admin().policies(&plan.vhost).max_queues());
         let mut queues_max = own_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
@@ -550,6 +674,24 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// Gives a new queue the properties of one that a job creates.
+fn order_as_jobs(spec: &mut QueueSpec) {
+    spec.properties.is_job_queue = true;
+    spec.properties.deliver_durable = true;
+}
+
+fn exchange_settings(spec: &ExchangeSpec) -> Value {
+    let mut settings = arguments_to_json(&spec.kind.arguments());
+    settings.extend([
+        ("type".to_owned(), spec.kind.as_str().into()),
+        ("durable".to_owned(), spec.durable.into()),
+        ("auto_delete".to_owned(), spec.auto_delete.into()),
+        ("internal".to_owned(), spec.internal.into()),
+        ("alternate-exchange".to_owned(), spec.alternate.as_deref().into()),
+    ]);
+    settings.into()
+}
+
 fn note_ignored(notes: &mut Vec<String>) -> impl FnMut(&str, &'static str) {
     |argument, reason| notes.push(format!("the argument {argument} is not enforced ({reason})"))
 }
@@ -558,5 +700,5 @@ fn note_ignored(notes: &mut Vec<String>) -> impl FnMut(&str, &'static str) {
 fn binding_key(binding: &BindingSpec) -> String {
     let mut arguments = arguments_to_json(&binding.arguments);
     arguments.sort_keys();
-    format!("{:?}", (&binding.exchange, destination(&binding.target), &binding.key, arguments))
+    format!("{:?}", (&binding.exchange, &binding.target, &binding.key, arguments))
 }

@@ -133,6 +133,9 @@ fn apply(
         Define::GroupRetry { topic, group, change } => {
             group::change_retry(shard, vhost, &topic, &group, change)
         }
+        Define::GroupFilter { topic, group, filter } => {
+            group::set_filter(shard, vhost, &topic, &group, filter)
+        }
         Define::ReplayGroup { topic, group, from, before } => {
             group::replay(shard, vhost, &topic, &group, from, before)
         }

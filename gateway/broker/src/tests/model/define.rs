@@ -95,7 +95,7 @@ impl Model {
             Define::Group(spec) => self.declare_group(spec),
             Define::DeleteGroup { topic, group } => self.delete_group(topic, group),
             Define::SeekGroup { topic, group, to } => self.seek_group(topic, group, *to),
-            Define::GroupRetry { .. } => panic!("the driver changes no group's retries"),
+            Define::GroupRetry { .. } | Define::GroupFilter { .. } => panic!("the driver changes no group"),
             Define::ReplayGroup { .. } | Define::RetryNow { .. } | Define::Resend { .. } => {
                 panic!("the driver has no webhook")
             }

@@ -506,6 +506,16 @@ pub enum Define {
         /// The settings to change.
         change: RetryChange,
     },
+    /// Set the filter that the members of a filtered or ordered group must have, unless it has one.
+    #[doc(hidden)]
+    GroupFilter {
+        /// The topic name.
+        topic: Name,
+        /// The group name.
+        group: Name,
+        /// The filter's [text](crate::Filter::describe).
+        filter: String,
+    },
 }
 
 /// A read-only query, scoped to the connection's vhost.

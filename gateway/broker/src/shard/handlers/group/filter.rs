@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::definition::find;
 use super::stored_value;
 use crate::access::is_private_group;
 use crate::shard::handlers::{Shard, memory};
@@ -13,6 +14,8 @@ use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::group::{Distribution, Member};
 use crate::types::ids::QueueId;
+use crate::types::name::Name;
+use crate::types::request::Reply;
 
 const NAMESPACE: &str = "framegate.group-filter";
 const VERSION: u32 = 1;
@@ -39,12 +42,32 @@ fn is_filtered(group: &&GroupState) -> bool {
 
 /// Refuses a member whose filter is not its group's. A group that has none yet takes the member's.
 pub(super) fn check_or_set(shard: &mut Shard, id: QueueId, member: &Member) -> Result<(), BrokerError> {
-    let Some(group) = shard.log.logged().group(id).filter(is_filtered) else { return Ok(()) };
+    if shard.log.logged().group(id).filter(is_filtered).is_none() {
+        return Ok(());
+    }
     let given = match &member.filter {
         Some(filter) => contain("group filter", || filter.describe())
             .ok_or(BrokerError::NotSupported { what: "this filter of a group member" })?,
         None => String::new(),
     };
+    adopt(shard, id, given)
+}
+
+/// Gives a group its filter before a member has.
+pub(crate) fn set_filter(
+    shard: &mut Shard,
+    vhost: &Name,
+    topic: &Name,
+    name: &Name,
+    filter: String,
+) -> Result<Reply, BrokerError> {
+    let id = find(shard, vhost, topic, name)?;
+    adopt(shard, id, filter).map(|()| Reply::Done)
+}
+
+fn adopt(shard: &mut Shard, id: QueueId, given: String) -> Result<(), BrokerError> {
+    let unfiltered = BrokerError::NotSupported { what: "a filter of a balanced or sticky group" };
+    let group = shard.log.logged().group(id).filter(is_filtered).ok_or(unfiltered)?;
     match shard.groups.filter(id) {
         Some(current) if current == given => return Ok(()),
         // A private group has one subscriber, which may change its subscription.

@@ -23,6 +23,7 @@ pub(crate) use dead_letter_store::{
 pub(crate) use dead_letters::{dead_letter, dead_letter_expired};
 pub(crate) use definition::{declare, delete, on_topic_deleted, recover, seek};
 pub(crate) use delivery::{dispatch, write_delivery_mark};
+pub(crate) use filter::set_filter;
 pub(crate) use members::{consume, end_pull, fetch, forget_recipient, join, leave, watch};
 pub(crate) use pattern::{backlogs_of, missed_backlogs, source_of};
 #[cfg(test)]
