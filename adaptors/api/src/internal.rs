@@ -45,6 +45,7 @@ pub use crate::session::login_client::LoginClient;
 pub use crate::simple::constructors::{open_simple, open_simple_udp, open_simple_websocket, simple_adaptor};
 pub use crate::text::{BYTE_ORDER_MARK, decode_text, read_text, strip_byte_order_mark};
 pub use crate::webhook::client::http_client_with_tls;
+pub use crate::webhook::definitions::{DefinedWebhooks, WebhookDefinitions, WebhookEntry};
 pub use crate::webhook::worker::run_until_idle;
 
 /// Spawns tasks off the message path.

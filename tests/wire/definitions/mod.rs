@@ -3,6 +3,7 @@
 mod changes;
 mod objects;
 mod round_trip;
+mod webhooks;
 
 use harness::client::Client;
 use harness::{Gateway, Options};

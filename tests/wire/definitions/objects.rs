@@ -69,6 +69,7 @@ impl<'a> Objects<'a> {
                 objects.jobs(round);
                 objects.routes(round);
                 objects.access(index * ROUNDS + round);
+                objects.webhooks(round);
             }
         }
         objects
@@ -166,7 +167,7 @@ impl<'a> Objects<'a> {
             json!({"pattern": format!("checked{n}.#"), "schema": {"type": "object", "maxProperties": max}});
         let schema = self.some(
             schema,
-            json!({"mode": ["warn"], "apply_to": ["topics", "queues"], "check_formats": [false]}),
+            json!({"mode": ["warn"], "types": [["paid"]], "apply_to": ["topics", "queues"], "check_formats": [false]}),
         );
         self.send("setSchema", &[&name], schema);
     }
@@ -264,6 +265,26 @@ impl<'a> Objects<'a> {
         self.send("addRoute", &[], route);
     }
 
+    fn webhooks(&mut self, n: usize) {
+        let topic = self.one(json!([format!("t{n}"), "hooked.#"]));
+        let webhook = json!({"config": {"topic": topic}, "sink": format!("http://{}/", self.peer)});
+        let credentials = json!([
+            {"credentialtype": "PLAIN", "identifier": "ann", "secret": SECRET},
+            {"credentialtype": "ACCESSTOKEN", "accesstoken": SECRET},
+        ]);
+        let optional = json!({
+            "id": [format!("w{n}")], "secret": [format!("whsec_{SECRET}o2LaLaSw")], "sinkcredential": credentials,
+            "protocolsettings": [{"headers": {"x-api-key": SECRET}}], "types": [["paid"]], "mode": ["batched"],
+            "retry": [{"maxAttempts": 2, "clientErrors": "reject"}], "deadLetterTopic": ["dead"], "attemptTopic": ["log"],
+            "filters": [[{"exact": {"type": "paid"}}]], "maxInflight": [3],
+        });
+        let webhook = self.some(webhook, optional);
+        let created = self.send("createSubscription", &[], webhook);
+        if n == 0 {
+            self.send("pauseSubscription", &[created["id"].as_str().expect("an id")], Value::Null);
+        }
+    }
+
     fn access(&mut self, n: usize) {
         let name = format!("u{n}");
         let password = format!("{SECRET}{n}");
@@ -296,7 +317,7 @@ impl<'a> Objects<'a> {
         token["name"] = format!("token{n}").into();
         let token = self.some(token, json!({"tags": [["management"]], "expires_in_ms": [86_400_000]}));
         let mut created = self.send("createToken", &[], token);
-        if n % 2 == 0 {
+        if n.is_multiple_of(2) {
             created = self.send("rotateToken", &[&format!("token{n}")], Value::Object(Map::new()));
         }
         self.logins.push((None, created["token"].as_str().expect("a secret").to_owned()));

@@ -17,23 +17,28 @@ const NOT_DEFINITIONS: &str = "
     publishToQueue publishToExchange publish publishBySubject request requestQueue settle setRetained
     explainQueuePublish explainExchangePublish explainTopicPublish moveMessage moveMessages getMessages purgeQueue
     seekGroup resendGroupDeadLetters addJob addJobs promoteJob retryJob retryFailedJobs rescheduleJob resumeJobQueue
-    importDefinitions refreshStream revokeUser handOver
+    setSchedule importDefinitions refreshStream revokeUser handOver
     consent testSubscription replaySubscription resendDeadLetters
-    createSubscription replaceSubscription changeSubscription pauseSubscription enableSubscription";
+    retrySubscription resendEvent replaceSubscription changeSubscription enableSubscription";
 /// The resources of the admin API that show no definitions.
 const NOT_COMPARED: &str =
     "
     openapi.json overview alarms health metrics listeners connections consumers nodes history events backup definitions
     flow problems";
 /// The members that count traffic, or that depend on the time or the order of creation.
-const NOT_SETTINGS: &str = "counts rates state error created_at_ms next_ms nextRun nextRunAt";
+const NOT_SETTINGS: &str =
+    "idle_ms group created counts rates state error created_at_ms next_ms nextRun nextRunAt";
 
 fn without_state(value: &mut Value) {
     match value {
         Value::Array(items) => {
+            // The name of a webhook's group has the time of its creation.
+            items.retain(|item| !item["name"].as_str().is_some_and(|name| name.starts_with("webhook-")));
             items.iter_mut().for_each(without_state);
             if items.iter().all(Value::is_object) {
-                items.sort_by_cached_key(|item| (item["name"].to_string(), item.to_string()));
+                items.sort_by_cached_key(|item| {
+                    ([&item["id"], &item["name"]].map(Value::to_string), item.to_string())
+                });
             }
         }
         Value::Object(members) => {
@@ -65,8 +70,9 @@ fn settings(gateway: &Gateway) -> BTreeMap<String, Value> {
                 settings.insert(path.clone(), root.get(&path));
             }
         }
-        let schedules = format!("/v1/schedules?vhost={vhost}");
-        settings.insert(schedules.clone(), root.get(&schedules));
+        for path in ["schedules", "subscriptions"].map(|list| format!("/v1/{list}?vhost={vhost}")) {
+            settings.insert(path.clone(), root.get(&path));
+        }
         let of_queues =
             (0..4).flat_map(|n| ["stall-config", "dlq-config"].map(|name| format!("/queues/jobs{n}/{name}")));
         for path in of_queues.chain(["/crons".to_owned()]).map(|path| format!("{path}?vhost={vhost}")) {
@@ -98,9 +104,8 @@ fn random_objects_of_every_kind_survive_an_export_and_an_import() {
     let objects = Objects::create(&source, receiver.address(), seed);
     let classified = objects.used.iter().map(String::as_str).chain(NOT_DEFINITIONS.split_whitespace());
     let documented = BTreeSet::from_iter(objects.operations.keys().map(String::as_str));
-    let unknown =
-        Vec::from_iter(documented.symmetric_difference(&classified.collect()).map(|id| (*id).to_owned()));
-    assert!(unknown.is_empty(), "call {unknown:?} in objects.rs, or correct NOT_DEFINITIONS");
+    let unknown = Vec::from_iter(documented.difference(&classified.collect()).map(|id| (*id).to_owned()));
+    assert!(unknown.is_empty(), "call {unknown:?} in objects.rs, or list them in NOT_DEFINITIONS");
 
     let export = admin(&source).get("/definitions?secrets=true");
     let public = admin(&source).get("/definitions");

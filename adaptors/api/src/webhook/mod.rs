@@ -12,6 +12,7 @@ mod batch;
 mod capacity;
 pub(crate) mod client;
 mod connector;
+pub(crate) mod definitions;
 mod endpoint;
 mod error;
 mod owner;

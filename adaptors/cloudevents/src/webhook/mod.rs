@@ -12,6 +12,7 @@
 
 mod attempts;
 mod dead_letters;
+mod definitions;
 mod delivery;
 mod handler;
 mod handshake;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use framegate_adaptor_api::HttpContext;
-use framegate_adaptor_api::internal::{Startup, task};
+use framegate_adaptor_api::internal::{Startup, WebhookDefinitions, task};
 use framegate_adaptor_api::store::Record as _;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, Name};
@@ -15,7 +15,7 @@ use crate::http::Context;
 
 pub(super) struct Vhosts {
     /// The first listener, whose settings apply to the vhosts that have none of their own.
-    default: Arc<Context>,
+    pub(super) default: Arc<Context>,
     listeners: Mutex<HashMap<Name, Arc<Context>>>,
     services: Mutex<HashMap<Name, Arc<Webhooks>>>,
 }
@@ -27,6 +27,7 @@ impl Vhosts {
         let vhosts = HttpContext { vhost: Name::default(), ..http.clone() }.per_vhost(|| {
             let default = Arc::clone(context);
             let vhosts = Arc::new(Self { default, listeners: Mutex::default(), services: Mutex::default() });
+            http.state().get::<WebhookDefinitions>().provide(&vhosts);
             let started = http.state().get::<Startup>().finished();
             task::spawn(Self::follow(Arc::downgrade(&vhosts), http.clone(), started));
             vhosts
@@ -76,7 +77,7 @@ impl Vhosts {
 }
 
 /// A failed read counts, because the service tries again.
-async fn has_subscriptions(broker: &Broker, vhost: &Name) -> bool {
+pub(super) async fn has_subscriptions(broker: &Broker, vhost: &Name) -> bool {
     let page = broker.kv_store(vhost, Record::NAMESPACE).scan(Record::PREFIX, None).await;
     !page.is_ok_and(|page| page.is_empty())
 }

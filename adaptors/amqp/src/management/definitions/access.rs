@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use framegate_management::identity::{
-    Change, Directory, NewToken, PasswordHash, Permission, Token, TopicPermission, User,
+    Change, Directory, GUEST, NewToken, PasswordHash, Permission, Token, TopicPermission, User,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -147,5 +147,24 @@ pub(super) fn compare(before: &Directory, after: &Directory, findings: &mut Find
         let differences =
             before.get(&key).map(|old| concealed_differences([old, &new], [&conceal(old), &conceal(&new)]));
         findings.change(key.0, &key.1, key.2, differences);
+    }
+}
+
+/// Warns of the webhooks whose owner the server will not have. That is no error, because the owner may log in with a
+/// JWT or through a login service.
+pub(super) fn check_owners(directory: &Directory, vhost: &str, webhooks: &[Value], findings: &mut Findings) {
+    for webhook in webhooks.iter().filter(|webhook| webhook["paused"] != true) {
+        let [id, owner] = ["id", "owner"].map(|member| webhook[member].as_str().unwrap_or_default());
+        let (kind, exists) = if webhook["owner_is_token"] == true {
+            ("token", directory.token(owner).is_some())
+        } else {
+            let is_built_in = directory.allows_anonymous() && ["anonymous", GUEST].contains(&owner);
+            ("user", is_built_in || directory.user(owner).is_some())
+        };
+        if !exists {
+            findings.warnings.push(format_args!(
+                "webhook '{id:.255}' in vhost '{vhost}': it waits for its owner, because the {kind} '{owner:.255}' does not exist"
+            ));
+        }
     }
 }

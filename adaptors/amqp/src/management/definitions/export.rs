@@ -148,8 +148,9 @@ impl VhostExport {
         let mut streams = HashSet::new();
         for topic in objects.topics.iter().filter(|topic| is_own(&topic.name)) {
             let Some(spec) = store.declared_retention(&topic.name) else { continue };
-            let has_seconds =
-                spec.age_ms_max.is_some_and(|ms| ms % 1000 == 0 && ms > 0 || ms == TopicSpec::UNLIMITED);
+            let has_seconds = spec
+                .age_ms_max
+                .is_some_and(|ms| (ms.is_multiple_of(1000) && ms > 0) || ms == TopicSpec::UNLIMITED);
             let has_bytes = spec.bytes_max.is_some_and(|max| max > 0);
             if has_seconds && has_bytes && is_declarable(&topic.name) && !names.contains(topic.name.as_str())
             {

@@ -1,6 +1,7 @@
 //! Checks definitions on every shard that they concern, and then applies them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::http::extend_timeout;
@@ -63,7 +64,7 @@ pub(super) async fn import(
     extend_timeout(IMPORT_TIMEOUT);
     let identity = identity(caller.management())?;
     let shards = caller.management().shards();
-    let directory = identity.directory();
+    let mut directory = identity.directory();
     let Document { mut changes, vhosts, counts, mut findings, .. } =
         Document::parse(file, vhost.map(Name::as_str), &directory);
     let mut calls = BTreeMap::<u16, ImportShard>::new();
@@ -85,12 +86,16 @@ pub(super) async fn import(
             Ok((hashed, after)) => {
                 changes = hashed;
                 access::compare(&directory, &after, &mut findings);
+                directory = Arc::new(after);
             }
             Err(error @ IdentityError::Unavailable(_)) => return Err(error.into()),
             Err(error) => findings.errors.push(error),
         }
     }
     for (shard, call) in &calls {
+        for (vhost, entries) in &call.vhosts {
+            access::check_owners(&directory, vhost, entries.section(kinds::WEBHOOKS.name), &mut findings);
+        }
         let mut found = shards.call(*shard, call.clone()).await?;
         if !found.knows_own_sections && call.vhosts.iter().any(|(_, entries)| !entries.sections.is_empty()) {
             return Err(outdated_owner());

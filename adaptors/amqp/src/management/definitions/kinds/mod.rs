@@ -6,6 +6,7 @@ mod groups;
 mod job_queues;
 mod routes;
 mod schedules;
+mod webhooks;
 
 use std::collections::{HashMap, HashSet};
 
@@ -21,11 +22,12 @@ use super::findings::{Findings, concealed_differences, refusal};
 use super::unrestricted;
 
 pub(super) const JOB_QUEUES: Section = Section::of::<job_queues::JobQueue>();
+pub(super) const WEBHOOKS: Section = Section::of::<webhooks::Webhook>();
 /// A route starts at once, so it is imported after all else.
 pub(super) const ROUTES: Section = Section::of::<routes::Route>();
 /// In the order of their import.
-pub(super) const ALL: [Section; 4] =
-    [JOB_QUEUES, Section::of::<groups::Group>(), Section::of::<schedules::Schedule>(), ROUTES];
+pub(super) const ALL: [Section; 5] =
+    [JOB_QUEUES, Section::of::<groups::Group>(), WEBHOOKS, Section::of::<schedules::Schedule>(), ROUTES];
 
 /// A vhost of this shard. Until an import is applied, it need not exist.
 #[derive(Clone, Copy)]
