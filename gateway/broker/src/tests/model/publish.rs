@@ -94,7 +94,7 @@ impl Model {
                         let error = ExpectedReply::Error("queue full");
                         self.expect(id, Gate::Immediate, ExpectedEffect::Reply(request, error, None));
                     }
-                    Answer::None => {}
+                    Answer::None | Answer::Part => {}
                     Answer::Cumulative => self.expect(id, accepted.gate, ExpectedEffect::Confirm(request)),
                     Answer::Reply => {
                         self.expect(
