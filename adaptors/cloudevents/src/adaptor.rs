@@ -114,6 +114,7 @@ pub(crate) fn headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>
             continue;
         }
         let typed = match hints.scalar(name) {
+            Scalar::Text if hints.is_fraction(name) => value.parse().ok().map(HeaderValue::Float),
             Scalar::Text => None,
             Scalar::Integer => value.parse().ok().map(HeaderValue::Int),
             Scalar::Boolean => value.parse().ok().map(HeaderValue::Bool),

@@ -77,7 +77,7 @@ impl Caller {
     /// Applies all changes or none, and returns the outcome of each.
     pub async fn change_identity(&self, changes: Vec<Change>) -> Result<Vec<Outcome>, Error> {
         self.require(Role::Administrator)?;
-        let entries: Vec<_> = changes.iter().map(describe).collect();
+        let entries: Vec<_> = changes.iter().filter_map(describe).collect();
         let caller = self.clone();
         // The change may end the caller's own login, and the caller must still learn its result.
         unwatch_login();
@@ -170,8 +170,8 @@ fn unknown(kind: &str, name: &str) -> Error {
     Error::not_found(format!("{kind} {name:?} does not exist"))
 }
 
-/// Returns the action, the vhost and the object for the log.
-fn describe(change: &Change) -> (&'static str, Option<String>, String) {
+/// Returns the action, the vhost and the object for the log, unless nothing changes.
+fn describe(change: &Change) -> Option<(&'static str, Option<String>, String)> {
     let (action, vhost, object) = match change {
         Change::PutUser { name, .. } => ("set user", None, name),
         Change::DeleteUser { name } => ("delete user", None, name),
@@ -194,8 +194,9 @@ fn describe(change: &Change) -> (&'static str, Option<String>, String) {
         Change::DeleteVhost { name } => ("delete vhost", None, name),
         Change::RevokeJwts { user, vhost, .. } => ("revoke JWTs", Some(vhost), user),
         Change::SetClusterName { name } => ("set cluster name", None, name),
+        Change::RequireUser { .. } => return None,
     };
-    (action, vhost.cloned(), object.clone())
+    Some((action, vhost.cloned(), object.clone()))
 }
 
 impl From<IdentityError> for Error {
@@ -205,6 +206,7 @@ impl From<IdentityError> for Error {
             IdentityError::Invalid(_) => Self::invalid(message),
             IdentityError::NotFound { .. } => Self::not_found(message),
             IdentityError::Conflict(_) => Self::conflict(message),
+            IdentityError::Changed(_) => Self::precondition_failed(message),
             IdentityError::Unavailable(_) => Self::unavailable(message),
         }
     }

@@ -57,6 +57,11 @@ impl Error {
         Self::new(409, "refused", message)
     }
 
+    /// The object is not in the state that the request expects (412).
+    pub fn precondition_failed(message: impl Into<String>) -> Self {
+        Self::new(412, "precondition_failed", message)
+    }
+
     /// A shard has no reachable owner (503).
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(503, "shard_unavailable", message)

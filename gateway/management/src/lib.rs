@@ -14,12 +14,14 @@ mod access;
 mod caller;
 mod connections;
 mod error;
+mod etag;
 mod flow;
 mod history;
 pub mod identity;
 /// Items that only framegate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::etag::etag;
     pub use crate::identity::anchors::anchored;
     pub use crate::identity::revocations::JwtRevocation;
     pub use crate::identity::scopes::account::{

@@ -23,10 +23,7 @@ const CONCURRENT_READS_MAX: usize = 64;
 trait Listed: Serialize + DeserializeOwned + Send + Sized + 'static {
     const SERVICE: &'static str;
 
-    fn read(vhost: &VhostAdmin) -> impl Future<Output = Result<Vec<Self>, Error>> + Send;
-
-    /// Calls [`Caller::gather_rows`] from code that is not generic, so that it is compiled only in this crate.
-    fn list<'a>(caller: &'a Caller, vhost: Option<&'a Name>) -> BoxFuture<'a, Result<Vec<Self>, Error>>;
+    fn read(vhost: &VhostAdmin, since_ms: u64) -> impl Future<Output = Result<Vec<Self>, Error>> + Send;
 }
 
 /// Lists the objects of one vhost, or of every vhost of the shard that the user may enter.
@@ -34,13 +31,16 @@ trait Listed: Serialize + DeserializeOwned + Send + Sized + 'static {
 struct List<T> {
     principal: Principal,
     vhost: Option<String>,
+    /// The start of the time that a list of problems covers.
+    #[serde(default)]
+    since_ms: u64,
     #[serde(skip)]
     kind: PhantomData<fn() -> T>,
 }
 
 impl<T> Clone for List<T> {
     fn clone(&self) -> Self {
-        Self { principal: self.principal.clone(), vhost: self.vhost.clone(), kind: PhantomData }
+        Self { principal: self.principal.clone(), vhost: self.vhost.clone(), ..*self }
     }
 }
 
@@ -52,7 +52,7 @@ impl<T: Listed> ShardCall for List<T> {
     async fn run(self, shard: Management) -> Result<Self::Output, Error> {
         let caller = shard.caller(self.principal);
         if let Some(vhost) = self.vhost {
-            let rows = read_vhost(&caller, &Name::new(&vhost)?).await?;
+            let rows = read_vhost(&caller, &Name::new(&vhost)?, self.since_ms).await?;
             return Ok(vec![(vhost, rows)]);
         }
         let mut lists = Vec::new();
@@ -60,7 +60,7 @@ impl<T: Listed> ShardCall for List<T> {
         for vhosts in local.chunks(CONCURRENT_READS_MAX) {
             let mut reads = Vec::new();
             for vhost in vhosts {
-                reads.push(read_vhost::<T>(&caller, vhost));
+                reads.push(read_vhost::<T>(&caller, vhost, self.since_ms));
             }
             let results = join_all(reads).await;
             for (vhost, result) in vhosts.iter().zip(results) {
@@ -80,8 +80,8 @@ impl<T: Listed> ShardCall for List<T> {
     }
 }
 
-async fn read_vhost<T: Listed>(caller: &Caller, vhost: &Name) -> Result<Vec<T>, Error> {
-    T::read(&caller.vhost(vhost)?).await
+async fn read_vhost<T: Listed>(caller: &Caller, vhost: &Name, since_ms: u64) -> Result<Vec<T>, Error> {
+    T::read(&caller.vhost(vhost)?, since_ms).await
 }
 
 /// Implements [`Listed`] and registers its service.
@@ -90,12 +90,15 @@ macro_rules! listed {
         impl Listed for $row {
             const SERVICE: &'static str = $service;
 
-            async fn read($vhost: &VhostAdmin) -> Result<Vec<Self>, Error> {
+            async fn read($vhost: &VhostAdmin, _: u64) -> Result<Vec<Self>, Error> {
                 $read
             }
+        }
 
+        impl $row {
+            /// Calls [`Caller::gather_rows`] from code that is not generic, so that it is compiled only in this crate.
             fn list<'a>(caller: &'a Caller, vhost: Option<&'a Name>) -> BoxFuture<'a, Result<Vec<Self>, Error>> {
-                Box::pin(caller.gather_rows(vhost))
+                Box::pin(caller.gather_rows(vhost, 0))
             }
         }
 
@@ -120,10 +123,19 @@ listed! {
     PolicyEntry, "list.policies", |vhost| vhost.once_durable(Ok(vhost.policies(PolicyKind::Regular))).await;
     OperatorPolicy, "list.operator_policies",
         |vhost| vhost.once_durable(Ok(vhost.policies(PolicyKind::Operator).into_iter().map(OperatorPolicy).collect())).await;
-    RecentProblem, "list.problems", |vhost| vhost.problems().await;
     SchemaEntry, "list.schemas",
         |vhost| vhost.once_durable(Ok(vhost.schemas().into_iter().map(SchemaEntry).collect())).await;
 }
+
+impl Listed for RecentProblem {
+    const SERVICE: &'static str = "list.problems";
+
+    async fn read(vhost: &VhostAdmin, since_ms: u64) -> Result<Vec<Self>, Error> {
+        vhost.problems(since_ms).await
+    }
+}
+
+inventory::submit! { ShardService::of::<List<RecentProblem>>() }
 
 /// Summarizes one vhost, or every vhost of the shard that the user may enter.
 #[derive(Clone, Serialize, Deserialize)]
@@ -229,16 +241,22 @@ impl Caller {
         Ok(SchemaEntry::list(self, vhost).await?.into_iter().map(|SchemaEntry(entry)| entry).collect())
     }
 
-    /// Lists the recent problems, newest first. This needs [`Role::Monitor`].
-    pub async fn problems(&self, vhost: Option<&Name>) -> Result<Vec<RecentProblem>, Error> {
-        let mut problems = RecentProblem::list(self, vhost).await?;
-        problems.sort_by_key(|problem| std::cmp::Reverse(problem.last_ms));
-        Ok(problems)
+    /// Lists the problems since a Unix time in milliseconds, newest first. This needs [`Role::Monitor`].
+    pub fn problems<'a>(
+        &'a self,
+        vhost: Option<&'a Name>,
+        since_ms: u64,
+    ) -> BoxFuture<'a, Result<Vec<RecentProblem>, Error>> {
+        Box::pin(async move {
+            let mut problems: Vec<RecentProblem> = self.gather_rows(vhost, since_ms).await?;
+            problems.sort_by_key(|problem| std::cmp::Reverse(problem.last_ms));
+            Ok(problems)
+        })
     }
 
-    async fn gather_rows<T: Listed>(&self, vhost: Option<&Name>) -> Result<Vec<T>, Error> {
+    async fn gather_rows<T: Listed>(&self, vhost: Option<&Name>, since_ms: u64) -> Result<Vec<T>, Error> {
         let principal = self.principal().clone();
-        let call = List { principal, vhost: vhost.map(Name::to_string), kind: PhantomData };
+        let call = List { principal, vhost: vhost.map(Name::to_string), since_ms, kind: PhantomData };
         let mut lists: Vec<(String, Vec<T>)> =
             self.gather(vhost, call).await?.into_iter().flatten().collect();
         lists.sort_by(|a, b| a.0.cmp(&b.0));

@@ -222,9 +222,10 @@ fn a_schedule_adds_jobs_and_is_the_same_in_both_apis() {
 
     let mut often = json!({"queue": "q", "every": 10, "job": {"name": "tick", "data": {"n": 1}}});
     http.put("/v1/schedules/often", often.clone());
-    wait_until("three runs", || {
-        (http.get("/v1/schedules?queue=q")["schedules"][0]["runs"].as_u64() >= Some(3)).then_some(())
-    });
+    let listed = || http.get("/v1/schedules?queue=q")["schedules"][0].clone();
+    let first = wait_until("the first run", || Some(listed()).filter(|schedule| schedule["runs"] == 1));
+    let skipped = wait_until("a skipped run", || Some(listed()).filter(|schedule| *schedule != first));
+    assert_eq!(skipped["runs"], 1);
     let events = take(&http);
     assert_eq!(events.len(), 1, "runs do not overlap");
     assert_eq!([&events[0]["type"], &events[0]["data"]], [&json!("tick"), &json!({"n": 1})]);

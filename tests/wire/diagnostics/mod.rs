@@ -6,3 +6,4 @@ mod problems;
 mod refused_copies;
 mod search;
 mod settings;
+mod totals;

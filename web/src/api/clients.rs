@@ -8,8 +8,11 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
 use framegate_broker::external::patterns_overlap;
+use framegate_management::internal::etag;
 use framegate_management::{Connection, Error};
+use serde_json::Value;
 
+use super::etags::{Tagged, TaggedResult, connection_state, with_etags};
 use super::input::flag;
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json, name};
@@ -32,7 +35,15 @@ async fn list(admin: Admin) -> ApiResult {
         (!clients_only || connection.protocol.is_some())
             && topic.as_ref().is_none_or(|topic| is_subscriber(connection, topic.as_str()))
     });
-    Listing::new("connections", &["name", "label", "user", "peer"]).respond(&admin.query, connections)
+    let page =
+        Listing::new("connections", &["name", "label", "user", "peer"]).respond(&admin.query, connections)?;
+    with_etags(&admin, page, "connections", &|row| connection_etag(row, "id"))
+}
+
+/// Returns the URL and the tag of the connection whose id is in a row's `member`.
+fn connection_etag(row: &Value, member: &str) -> Option<(String, String)> {
+    let id = row[member].as_u64()?;
+    Some((format!("connections/{id}"), etag(&connection_state(id, row["connected_ms"].as_u64()))))
 }
 
 /// Returns whether the topic counts the connection among its subscribers. `#` selects every subscriber.
@@ -45,8 +56,12 @@ fn is_subscriber(connection: &Connection, topic: &str) -> bool {
         && connection.subscriptions.iter().any(|pattern| pattern == topic || patterns_overlap(pattern, topic))
 }
 
-async fn show(admin: Admin, Path(id): Path<String>) -> ApiResult {
-    Ok(Json::ok(admin.vhost()?.connection(connection_id(&id)?).await?))
+pub(super) async fn read(admin: &Admin, id: &str) -> Result<Connection, Error> {
+    admin.vhost()?.connection(connection_id(id)?).await
+}
+
+async fn show(admin: Admin, Path(id): Path<String>) -> TaggedResult {
+    Ok(Tagged::of(&read(&admin, &id).await?))
 }
 
 async fn close(admin: Admin, Path(id): Path<String>) -> ApiResult {
@@ -70,5 +85,6 @@ async fn consumers(admin: Admin) -> ApiResult {
             && connection.is_none_or(|id| id == consumer.connection)
     });
     let searched = &["queue", "topic", "group", "tag", "connection_name", "label", "user"];
-    Listing::new("consumers", searched).respond(&admin.query, consumers)
+    let page = Listing::new("consumers", searched).respond(&admin.query, consumers)?;
+    with_etags(&admin, page, "consumers", &|row| connection_etag(row, "connection"))
 }

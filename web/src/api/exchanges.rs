@@ -8,6 +8,7 @@ use framegate_adaptor_api::Warnings;
 use framegate_broker::{AMQ_TOPIC, Define};
 use serde_json::json;
 
+use super::etags::{Tagged, TaggedResult};
 use super::filter::Filter;
 use super::input::{BindingBody, ExchangeBody, body, flag};
 use super::paging::Listing;
@@ -27,16 +28,17 @@ async fn list(admin: Admin) -> ApiResult {
     Listing::new("exchanges", &["name"]).respond(&admin.query, exchanges)
 }
 
-async fn show(admin: Admin, Path(exchange): Path<String>) -> ApiResult {
-    Ok(Json::ok(admin.vhost()?.exchange(&exchange_name(&exchange)?).await?))
+async fn show(admin: Admin, Path(exchange): Path<String>) -> TaggedResult {
+    Ok(Tagged::of(&admin.vhost()?.exchange(&exchange_name(&exchange)?).await?))
 }
 
 async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let spec = body::<ExchangeBody>(&bytes)?.spec()?;
     let exchange = spec.name.clone();
+    let is_new = admin.check_new("exchange", &exchange, vhost.exchange(&exchange).await.is_ok())?;
     vhost.define(Define::Exchange(spec)).await?;
-    Ok(Json::created(vhost.exchange(&exchange).await?))
+    Ok(Json::stored(is_new, vhost.exchange(&exchange).await?))
 }
 
 async fn remove(admin: Admin, Path(exchange): Path<String>) -> ApiResult {

@@ -14,6 +14,7 @@ use framegate_management::internal::DeadLetterPage;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::etags::{Tagged, TaggedResult};
 use super::input::{body, integer, nullable};
 use super::messages::{Message, message, page_size};
 use super::paging::Listing;
@@ -36,8 +37,8 @@ async fn groups(admin: Admin) -> ApiResult {
     Listing::new("groups", &["topic", "name"]).respond(&admin.query, groups)
 }
 
-async fn show_group(admin: Admin, Path((topic, group)): Path<(String, String)>) -> ApiResult {
-    Ok(Json::ok(admin.vhost()?.group(&name(&topic)?, &name(&group)?).await?))
+async fn show_group(admin: Admin, Path((topic, group)): Path<(String, String)>) -> TaggedResult {
+    Ok(Tagged::of(&admin.vhost()?.group(&name(&topic)?, &name(&group)?).await?))
 }
 
 async fn remove_group(admin: Admin, Path((topic, group)): Path<(String, String)>) -> ApiResult {
@@ -163,7 +164,15 @@ async fn dead_letters(admin: Admin, Path((topic, group)): Path<(String, String)>
         Some((
             event,
             reason,
-            Browsed { seq: Seq(origin.seq), held: false, redelivered: false, envelope, frame, origin },
+            Browsed {
+                seq: Seq(origin.seq),
+                held: false,
+                hold: None,
+                redelivered: false,
+                envelope,
+                frame,
+                origin,
+            },
         ))
     });
     let originals: Vec<_> = originals.collect();

@@ -14,6 +14,7 @@ use framegate_management::{Error, Role, TokenEntry};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::etags::{Tagged, TaggedResult, encode, with_etags};
 use super::input::{body, flag, nullable};
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
@@ -71,7 +72,18 @@ pub(super) async fn whoami(admin: Admin) -> ApiResult {
 }
 
 /// Applies changes, and returns whether the first one created its object.
-async fn apply(admin: &Admin, changes: Vec<Change>) -> Result<bool, Error> {
+async fn apply(admin: &Admin, mut changes: Vec<Change>) -> Result<bool, Error> {
+    if let Some(
+        Change::PutUser { name: user, .. }
+        | Change::DeleteUser { name: user }
+        | Change::PutPermission { user, .. }
+        | Change::DeletePermission { user, .. }
+        | Change::PutTopicPermission { user, .. }
+        | Change::DeleteTopicPermissions { user, .. },
+    ) = changes.first()
+    {
+        changes.extend(admin.user_requirement(user));
+    }
     Ok(matches!(admin.caller.change_identity(changes).await?.first(), Some(Outcome::Created)))
 }
 
@@ -174,8 +186,10 @@ async fn users(admin: Admin) -> ApiResult {
     Listing::new("users", &["name"]).respond(&admin.query, admin.caller.users()?)
 }
 
-async fn show_user(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    Ok(Json::ok(admin.caller.user(&name)?))
+async fn show_user(admin: Admin, Path(name): Path<String>) -> TaggedResult {
+    // The tag is read first, so that it is never newer than the body.
+    let etag = admin.caller.directory()?.user_etag(&name).unwrap_or_default();
+    Ok(Tagged(etag, Json::ok(admin.caller.user(&name)?)))
 }
 
 /// A user to create or update. An absent member keeps its value.
@@ -248,6 +262,11 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
     let user = admin.caller.user(&name)?;
     warnings.log(admin.context.state());
     if is_new {
+        if user.has_password && name.contains(':') {
+            warnings.push(format_args!(
+                "user {name:?} cannot log in over HTTP or to the console, because Basic authentication ends a name at its colon"
+            ));
+        }
         let inherited = admin.caller.clean_up(&name, false, Cleanup::Nothing).await?;
         inherited.as_slice().iter().for_each(|warning| warnings.push(warning));
     }
@@ -325,7 +344,11 @@ async fn remove_topic_permission(admin: Admin, Path((user, exchange)): Path<(Str
 }
 
 async fn tokens(admin: Admin) -> ApiResult {
-    Listing::new("tokens", &["name"]).respond(&admin.query, admin.caller.tokens()?)
+    let directory = admin.caller.directory()?;
+    let page = Listing::new("tokens", &["name"]).respond(&admin.query, admin.caller.tokens()?)?;
+    with_etags(&admin, page, "tokens", &|row| {
+        Some((format!("tokens/{}", encode(&row["name"])), directory.token_etag(row["name"].as_str()?)?))
+    })
 }
 
 #[derive(Deserialize)]
@@ -366,7 +389,7 @@ pub(super) struct TokenWithSecret {
 
 async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
     let TokenBody { name, tags, scopes, permissions, topic_permissions, expires_in_ms } = body(&bytes)?;
-    admin.caller.require(Role::Administrator)?;
+    admin.check_new("token", &name, admin.caller.directory()?.token(&name).is_some())?;
     check_access(&admin, Access { tags: &tags, scopes: &scopes }, Access::default())?;
     let mut token = NewToken::new(name.clone());
     token.tags = tags;
@@ -411,13 +434,24 @@ async fn remove_token(admin: Admin, Path(name): Path<String>) -> ApiResult {
 }
 
 async fn vhosts(admin: Admin) -> ApiResult {
+    let etag = vhost_etags(&admin);
     let mut entries = admin.caller.vhosts()?;
     entries.extend(admin.caller.unserved_vhosts().await);
-    Listing::new("vhosts", &["name", "description"]).respond(&admin.query, entries)
+    let page = Listing::new("vhosts", &["name", "description"]).respond(&admin.query, entries)?;
+    with_etags(&admin, page, "vhosts", &|row| {
+        Some((format!("vhosts/{}", encode(&row["name"])), etag(row["name"].as_str()?)?))
+    })
 }
 
-async fn show_vhost(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    Ok(Json::ok(admin.caller.vhost_entry(&name)?))
+/// Returns the lookup of the vhosts' current tags. Unlike `Caller::directory`, it does not need an administrator.
+fn vhost_etags(admin: &Admin) -> impl Fn(&str) -> Option<String> + use<> {
+    let directory = identity::Identity::of(admin.context.state()).map(|identity| identity.directory());
+    move |name| directory.as_ref()?.vhost_etag(name)
+}
+
+async fn show_vhost(admin: Admin, Path(name): Path<String>) -> TaggedResult {
+    let etag = vhost_etags(&admin)(&name).unwrap_or_default();
+    Ok(Tagged(etag, Json::ok(admin.caller.vhost_entry(&name)?)))
 }
 
 /// A vhost to create or update. An absent member keeps its value.

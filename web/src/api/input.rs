@@ -15,7 +15,41 @@ use super::{Query, name};
 
 /// Reads a JSON body.
 pub(super) fn body<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Error> {
-    read_object(bytes).map_err(|error| Error::bad_request(format!("body: {error}")))
+    read_object(bytes).map_err(|error| {
+        // Tracking the path is slow, so only a failure does it.
+        let tracked =
+            serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(bytes));
+        let member = tracked.err().filter(|_| error.is_data()).map(|located| located.path().to_string());
+        let mismatch = member.filter(|member| member != ".").zip(describe_mismatch(&error.to_string()));
+        Error::bad_request(match mismatch {
+            Some((member, mismatch)) => format!("invalid {member}: {mismatch}"),
+            None => format!("body: {error}"),
+        })
+    })
+}
+
+/// Rewords serde's error for a wrong type or value in the terms of JSON.
+fn describe_mismatch(error: &str) -> Option<String> {
+    let text = error.strip_prefix("invalid type: ").or_else(|| error.strip_prefix("invalid value: "))?;
+    let (actual, expected) = text.rsplit_once(" at line ")?.0.rsplit_once(", expected ")?;
+    let actual = match actual {
+        "sequence" => "an array",
+        "map" => "an object",
+        scalar => scalar.strip_prefix("floating point ").unwrap_or(scalar),
+    };
+    let integer = expected.strip_prefix("a nonzero ").unwrap_or(expected);
+    let min = u8::from(integer != expected);
+    let expected = match integer {
+        "u8" => format!("an integer from {min} to {}", u8::MAX),
+        "u16" => format!("an integer from {min} to {}", u16::MAX),
+        "u32" => format!("an integer from {min} to {}", u32::MAX),
+        "u64" => format!("an integer from {min} to {}", u64::MAX),
+        "i32" => format!("an integer from {} to {}", i32::MIN, i32::MAX),
+        "a sequence" => "an array".to_owned(),
+        other if other == "a map" || other.starts_with("struct ") => "an object".to_owned(),
+        other => other.to_owned(),
+    };
+    Some(format!("expected {expected}, but got {actual}"))
 }
 
 /// Parses a boolean parameter. An absent one is false, and one without a value is true.

@@ -8,15 +8,17 @@ use axum::routing::get;
 use framegate_adaptor_api::adaptor::{Adaptors, Preview};
 use framegate_adaptor_api::internal::task;
 use framegate_adaptor_api::{Egress, FrameAdaptor};
-use framegate_broker::{Browsed, Offset, Seq};
+use framegate_broker::Browsed;
 use framegate_frame::Frame;
 use framegate_management::Error;
+use framegate_management::internal::MessageSource;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::etags::{Tagged, TaggedResult, Versioned as _};
 use super::messages::{Message, message};
 use super::payload::Excerpt;
-use super::{Admin, ApiResult, Json, name, queue_name};
+use super::{Admin, Json, name, queue_name};
 
 /// Each payload, and each list of attributes or fields, is cut at this size.
 const PART_BYTES_MAX: usize = 16 * 1024;
@@ -78,27 +80,30 @@ pub(super) fn routes() -> Router {
         .route("/topics/{name}/messages/{offset}", get(inspect_topic))
 }
 
-async fn inspect_queue(admin: Admin, Path((queue, seq)): Path<(String, String)>) -> ApiResult {
+async fn inspect_queue(admin: Admin, Path((queue, seq)): Path<(String, String)>) -> TaggedResult {
+    inspect(&admin, read(&admin, &MessageSource::Queue(queue_name(&queue)?), &seq).await?).await
+}
+
+async fn inspect_topic(admin: Admin, Path((topic, offset)): Path<(String, String)>) -> TaggedResult {
+    inspect(&admin, read(&admin, &MessageSource::Topic(name(&topic)?), &offset).await?).await
+}
+
+/// Reads the message at a position that a path gives.
+pub(super) async fn read(admin: &Admin, source: &MessageSource, position: &str) -> Result<Browsed, Error> {
     let vhost = admin.vhost()?;
-    let seq = position("seq", &seq)?;
-    let (page, _) = vhost.peek(&queue_name(&queue)?, seq.checked_sub(1).map(Seq), 1).await?;
-    inspect(&admin, page, seq, &format!("queue '{queue}'")).await
-}
-
-async fn inspect_topic(admin: Admin, Path((topic, offset)): Path<(String, String)>) -> ApiResult {
-    let vhost = admin.vhost()?;
-    let offset = position("offset", &offset)?;
-    let (page, _) = vhost.peek_topic(&name(&topic)?, offset.checked_sub(1).map(Offset), 1).await?;
-    inspect(&admin, page, offset, &format!("topic '{topic}'")).await
-}
-
-fn position(parameter: &str, text: &str) -> Result<u64, Error> {
-    text.parse().map_err(|_| Error::bad_request(format!("invalid {parameter} {text:?}: expected an integer")))
-}
-
-async fn inspect(admin: &Admin, page: Vec<Browsed>, seq: u64, source: &str) -> ApiResult {
+    let (parameter, place) = match source {
+        MessageSource::Queue(queue) => ("seq", format!("queue '{queue}'")),
+        MessageSource::Topic(topic) => ("offset", format!("topic '{topic}'")),
+    };
+    let invalid = |_| Error::bad_request(format!("invalid {parameter} {position:?}: expected an integer"));
+    let seq: u64 = position.parse().map_err(invalid)?;
+    let page = vhost.find_messages(source, None, seq.checked_sub(1), 1).await?.messages;
     let stored = page.into_iter().find(|message| message.seq.0 == seq);
-    let stored = stored.ok_or_else(|| Error::not_found(format!("{source} has no message {seq}")))?;
+    stored.ok_or_else(|| Error::not_found(format!("{place} has no message {seq}")))
+}
+
+async fn inspect(admin: &Admin, stored: Browsed) -> TaggedResult {
+    let etag = stored.etag();
     let adaptors = admin.context.adaptors.clone();
     let render = move || {
         // Each preview is rendered and dropped before the next one is made.
@@ -107,7 +112,9 @@ async fn inspect(admin: &Admin, page: Vec<Browsed>, seq: u64, source: &str) -> A
         json!(Inspection { message, frame: frame(&stored.frame), deliveries })
     };
     let rendered = task::run_blocking(render).await;
-    rendered.map(Json::ok).map_err(|error| Error::internal(format!("an adaptor failed: {error}")))
+    rendered
+        .map(|body| Tagged(etag, Json::ok(body)))
+        .map_err(|error| Error::internal(format!("an adaptor failed: {error}")))
 }
 
 fn frame(frame: &Frame) -> InspectedFrame<'_> {

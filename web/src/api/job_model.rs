@@ -196,7 +196,7 @@ impl<'a> JobDetails<'a> {
 /// The size of a payload and, up to 64 KiB, its content as `json`, `text` or `base64`.
 #[derive(Default, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-struct JobData<'a> {
+pub(super) struct JobData<'a> {
     bytes: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     json: Option<Box<RawValue>>,
@@ -207,7 +207,7 @@ struct JobData<'a> {
 }
 
 impl<'a> JobData<'a> {
-    fn new(media_type: &str, data: &'a [u8]) -> Self {
+    pub(super) fn new(media_type: &str, data: &'a [u8]) -> Self {
         let size = Self { bytes: data.len(), ..Self::default() };
         if data.len() > PAYLOAD_BYTES_MAX {
             return size;

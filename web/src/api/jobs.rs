@@ -1,5 +1,7 @@
 //! Job routes: counts by state, lists, details and changes.
 
+use std::collections::HashMap;
+
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
@@ -8,13 +10,15 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use framegate_adaptor_api::internal::{JOB_STATES, job_frame, state_name};
 use framegate_broker::{
-    JobId, JobInfo, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, NewJob, Reply,
+    Access, JobId, JobInfo, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, Kind, NewJob,
+    Reply,
 };
 use framegate_management::{Error, VhostAdmin};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::etags::{Tagged, TaggedResult, Versioned as _, encode, with_etags};
 use super::input::{body, integer};
 use super::job_model::{JobDetails, JobQueue, JobSummary, contains};
 use super::messages::search_text;
@@ -59,15 +63,18 @@ async fn queues(admin: Admin) -> ApiResult {
     Listing::new("queues", &["name"]).respond(&admin.query, rows)
 }
 
-async fn show_queue(admin: Admin, Path(name): Path<String>) -> ApiResult {
+async fn show_queue(admin: Admin, Path(name): Path<String>) -> TaggedResult {
     let vhost = admin.vhost()?;
     let name = queue_name(&name)?;
     // This fails with the usual errors if the queue is missing or hidden.
-    vhost.queue(&name).await?;
+    let etag = vhost.queue(&name).await?.etag();
     let stats = read_queues(&vhost).await?.into_iter().find(|stats| stats.name == name);
-    Ok(Json::ok(JobQueue::new(
-        &stats.ok_or_else(|| Error::not_found(format!("queue '{name}' has no jobs")))?,
-    )))
+    if let Some(stats) = stats {
+        return Ok(Tagged(etag, Json::ok(JobQueue::new(&stats))));
+    }
+    // The statistics omit a queue that the user may not read.
+    admin.caller.principal().check(Access::Read, Kind::Queue, &name, vhost.name())?;
+    Err(Error::not_found(format!("queue '{name}' has no jobs")))
 }
 
 /// Lists a queue's jobs, newest first.
@@ -90,11 +97,27 @@ async fn list(admin: Admin, Path(queue): Path<String>) -> ApiResult {
     let is_ready = |state: &JobState| matches!(state, JobState::Waiting | JobState::Prioritized);
     let include_paused = states.iter().any(is_ready);
     let list = JobList { queue: queue_name(&queue)?, states, include_paused, offset, max, descending: true };
-    if let Some(text) = search_text(&admin) {
-        return search(&vhost, list, text).await;
+    let (jobs, next_offset) = match search_text(&admin) {
+        Some(text) => search(&vhost, list, text).await?,
+        None => (read_jobs(&vhost, list).await?.iter().map(row).collect(), None),
+    };
+    let (rows, etags): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
+    let etags: HashMap<_, _> = rows.iter().map(|row| encode(&row["id"])).zip(etags).collect();
+    let mut page = json!({ "jobs": rows });
+    if let Some(offset) = next_offset {
+        page["next_offset"] = offset.into();
     }
-    let jobs = read_jobs(&vhost, list).await?;
-    Ok(Json::ok(json!({ "jobs": jobs.iter().map(JobSummary::new).collect::<Vec<_>>() })))
+    with_etags(&admin, Json::ok(page), "jobs", &|row| {
+        let id = encode(&row["id"]);
+        Some((format!("jobs/{id}"), etags.get(&id)?.clone()))
+    })
+}
+
+/// A job's summary and its entity tag.
+type Row = (Value, String);
+
+fn row(job: &JobInfo) -> Row {
+    (json!(JobSummary::new(job)), job.etag())
 }
 
 async fn read_jobs(vhost: &VhostAdmin, list: JobList) -> Result<Vec<JobInfo>, Error> {
@@ -105,7 +128,7 @@ async fn read_jobs(vhost: &VhostAdmin, list: JobList) -> Result<Vec<JobInfo>, Er
 }
 
 /// Lists the jobs that contain `text`, and the offset at which the search continues unless it has reached the end.
-async fn search(vhost: &VhostAdmin, list: JobList, text: &str) -> ApiResult {
+async fn search(vhost: &VhostAdmin, list: JobList, text: &str) -> Result<(Vec<Row>, Option<u32>), Error> {
     let end = list.offset.saturating_add(SEARCHED_JOBS_MAX);
     let max = list.max.max(1) as usize;
     let lowercase = text.to_lowercase();
@@ -115,7 +138,7 @@ async fn search(vhost: &VhostAdmin, list: JobList, text: &str) -> ApiResult {
     while offset < end && bytes < SEARCHED_BYTES_MAX && found.len() < max {
         let jobs = read_jobs(vhost, JobList { offset, max: SEARCH_STEP_JOBS, ..list.clone() }).await?;
         if jobs.is_empty() {
-            return Ok(Json::ok(json!({ "jobs": found })));
+            return Ok((found, None));
         }
         for job in &jobs {
             if found.len() == max {
@@ -124,11 +147,11 @@ async fn search(vhost: &VhostAdmin, list: JobList, text: &str) -> ApiResult {
             offset = offset.saturating_add(1);
             bytes += job.frame.as_bytes().len();
             if contains(job, &lowercase) {
-                found.push(json!(JobSummary::new(job)));
+                found.push(row(job));
             }
         }
     }
-    Ok(Json::ok(json!({ "jobs": found, "next_offset": offset })))
+    Ok((found, Some(offset)))
 }
 
 async fn retry_failed(admin: Admin, Path(queue): Path<String>) -> ApiResult {
@@ -172,13 +195,16 @@ async fn set_paused(admin: Admin, Path(queue): Path<String>, is_paused: bool) ->
     Ok(Json::ok(json!({ "name": queue, "paused": is_paused })))
 }
 
-async fn get_job(admin: Admin, Path(id): Path<String>) -> Result<Response, Error> {
+pub(super) async fn read(admin: &Admin, id: &str) -> Result<JobInfo, Error> {
     match admin.vhost()?.call_jobs(JobRequest::Get(JobId::from(id))).await? {
-        JobReply::Jobs(jobs) if jobs.len() == 1 => {
-            Ok(Json(StatusCode::OK, JobDetails::new(&jobs[0])).into_response())
-        }
+        JobReply::Jobs(mut jobs) if jobs.len() == 1 => Ok(jobs.remove(0)),
         other => Err(unexpected_job_reply(other)),
     }
+}
+
+async fn get_job(admin: Admin, Path(id): Path<String>) -> Result<Response, Error> {
+    let job = read(&admin, &id).await?;
+    Ok(Tagged(job.etag(), Json(StatusCode::OK, JobDetails::new(&job))).into_response())
 }
 
 async fn remove(admin: Admin, Path(id): Path<String>) -> ApiResult {

@@ -36,6 +36,10 @@ use super::{Admin, ApiResult, Json, exchange_name, name, queue_name};
 const DEFAULT_PAGE_SIZE: u64 = 20;
 /// A smaller `data_max` still leaves this much space for a message's attributes, and for its headers.
 const METADATA_BYTES_MIN: usize = 16 * 1024;
+/// The private attribute that lists the types of a frame's attributes, as for a CloudEvent.
+const TYPE_HINTS: &str = "~cloudevents";
+/// The header that a delayed exchange reads.
+const X_DELAY: &str = "x-delay";
 
 pub(super) fn routes() -> Router {
     Router::new()
@@ -78,11 +82,13 @@ struct Peeked<'a> {
 async fn page(admin: &Admin, source: &MessageSource) -> Result<Response, Error> {
     let after = integer(&admin.query, "after")?;
     let max = page_size(admin)?;
-    let Found { messages, next, .. } =
+    let Found { messages, excerpts, next, .. } =
         admin.vhost()?.find_messages(source, search_text(admin), after, max).await?;
     let data_max = integer(&admin.query, "data_max")?.unwrap_or(usize::MAX);
     let headers = admin.context.adaptors.headers();
-    let messages: Vec<_> = messages.iter().map(|browsed| message(browsed, headers, data_max)).collect();
+    let mut excerpts = excerpts.into_iter();
+    let describe = |browsed| Message { excerpt: excerpts.next(), ..message(browsed, headers, data_max) };
+    let messages: Vec<_> = messages.iter().map(describe).collect();
     Ok(Json(StatusCode::OK, Peeked { messages, more: next.is_some(), next }).into_response())
 }
 
@@ -170,6 +176,7 @@ async fn take(
     let to_browsed = |Delivery { redelivered, envelope, frame, origin, .. }| Browsed {
         seq: Seq(origin.seq),
         held: false,
+        hold: None,
         redelivered,
         envelope,
         frame,
@@ -187,7 +194,9 @@ async fn take(
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Move"))]
 #[serde(deny_unknown_fields)]
 pub(super) struct MoveBody {
-    target: String,
+    /// The target queue. By default, each dead letter returns to the queue that was the last to dead-letter it.
+    target: Option<String>,
+    /// Moves only the dead letters of this queue.
     origin: Option<String>,
     count: Option<std::num::NonZeroU64>,
 }
@@ -196,9 +205,12 @@ async fn move_messages(admin: Admin, Path(source): Path<String>, bytes: Bytes) -
     let vhost = admin.vhost()?;
     let MoveBody { target, origin, count } = body(&bytes)?;
     let source = queue_name(&source)?;
-    let target = queue_name(&target)?;
     let origin = origin.as_deref().map(queue_name).transpose()?;
-    let moved = vhost.move_messages(&source, &target, origin, count.map(u64::from)).await?;
+    let count = count.map(u64::from);
+    let moved = match target.as_deref().map(queue_name).transpose()?.or_else(|| origin.clone()) {
+        Some(target) => vhost.move_messages(&source, &target, origin, count).await?,
+        None => vhost.return_dead_letters(&source, count).await?,
+    };
     let stopped_by = moved.stopped_by.map(|error| error.to_string());
     Ok(Json::ok(json!({ "moved": moved.count, "remaining": moved.remaining, "stopped_by": stopped_by })))
 }
@@ -240,14 +252,40 @@ impl PublishBody {
             }
             _ => return Err(Error::bad_request("expected either data or data_base64")),
         };
+        let types: String = self.headers.iter().filter_map(type_hint).collect();
+        let delay_ms = self.headers.get(X_DELAY).and_then(delay_ms).unwrap_or(0);
         let texts: Result<BTreeMap<_, _>, _> = self.headers.into_iter().map(header_text).collect();
         let texts = texts?;
         let content_type = self.content_type.as_deref().or(default_type);
-        let mut attributes: Vec<_> = content_type.map(|media| (DATACONTENTTYPE, media)).into_iter().collect();
+        let mut attributes = Vec::from_iter((!types.is_empty()).then_some((TYPE_HINTS, types.as_str())));
+        attributes.extend(content_type.map(|media| (DATACONTENTTYPE, media)));
         attributes.extend(texts.iter().map(|(name, text)| (name.as_str(), text.as_str())));
         let publish = Publish::new(exchange, key, build_frame(&attributes, &data)?);
-        Ok(Publish { persistent: self.persistent, priority: self.priority, ttl_ms: self.ttl_ms, ..publish })
+        Ok(Publish {
+            persistent: self.persistent,
+            priority: self.priority,
+            ttl_ms: self.ttl_ms,
+            delay_ms,
+            delay_by_exchange: true,
+            ..publish
+        })
     }
+}
+
+/// Returns the part of [`TYPE_HINTS`] that keeps a number or boolean from becoming text.
+fn type_hint((name, value): (&String, &Value)) -> Option<String> {
+    let kind = match value {
+        Value::Bool(_) => 'b',
+        Value::Number(number) if number.is_i64() => 'i',
+        Value::Number(number) if number.is_f64() => 'f',
+        _ => return None,
+    };
+    Some(format!(";{kind}{name}"))
+}
+
+/// Reads a delay as AMQP does: a number, or an integer as text.
+fn delay_ms(value: &Value) -> Option<u64> {
+    value.as_f64().map(|ms| ms as u64).or_else(|| value.as_str()?.parse().ok())
 }
 
 /// Converts a header to an attribute of the frame, which is always text.
@@ -257,6 +295,7 @@ fn header_text((name, value): (String, Value)) -> Result<(String, String), Error
         _ if name == DATACONTENTTYPE => "use content_type",
         _ if is_reserved_from_clients(&name) => "the name is reserved",
         Value::String(text) => return Ok((name, text)),
+        _ if name.contains(';') => "expected a string, because the name has a semicolon",
         Value::Bool(_) | Value::Number(_) => return Ok((name, value.to_string())),
         _ => "expected a string, a number or a boolean",
     };
@@ -296,8 +335,10 @@ pub(super) async fn send(vhost: &VhostAdmin, publish: Publish) -> ApiResult {
 pub(super) struct Message<'a> {
     /// The position in the queue, or the offset in the topic.
     seq: u64,
-    /// Whether the message is leased or delayed.
+    /// Whether the message is leased, delayed or parked.
     held: bool,
+    /// Why the message is held: `unacked`, `delayed` or `parked`.
+    hold: Option<&'a str>,
     redelivered: bool,
     attempts: u32,
     exchange: &'a str,
@@ -320,6 +361,9 @@ pub(super) struct Message<'a> {
     data: Option<&'a str>,
     /// The payload, if it is not UTF-8.
     data_base64: Option<String>,
+    /// After a search, the text around the match.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    excerpt: Option<String>,
 }
 
 /// How often a queue has dead-lettered a message for one reason.
@@ -362,6 +406,7 @@ pub(super) fn message<'a>(message: &'a Browsed, table: &HeaderTable, data_max: u
     Message {
         seq: message.seq.0,
         held: message.held,
+        hold: message.hold,
         redelivered: message.redelivered,
         attempts: envelope.attempts,
         exchange: envelope.exchange.as_str(),
@@ -378,6 +423,7 @@ pub(super) fn message<'a>(message: &'a Browsed, table: &HeaderTable, data_max: u
         truncated: data.truncated || omitted.contains(&true),
         data: data.text,
         data_base64: data.base64,
+        excerpt: None,
     }
 }
 

@@ -4,6 +4,7 @@
 //! 128 MiB and runs for at most 60 seconds, and a node has at most 256 open at once.
 
 mod clients;
+mod etags;
 mod exchanges;
 mod filter;
 mod groups;
@@ -20,6 +21,7 @@ mod paging;
 mod payload;
 mod plugins;
 mod policies;
+mod preconditions;
 mod problems;
 mod queues;
 mod retained;
@@ -52,6 +54,7 @@ use framegate_management::{AdminPlugin, Caller, Error, Management, Role, VhostAd
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use self::preconditions::Expected;
 use crate::access::check_site;
 use crate::{assets, manual};
 
@@ -86,6 +89,7 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(identity::routes())
         .merge(AdminPlugin::build_all(context))
         // Each layer covers the routes above it.
+        .route_layer(from_fn(preconditions::check))
         .route_layer(check.clone())
         .route_layer(from_fn(require_role))
         .route("/whoami", get(identity::whoami).route_layer(check))
@@ -106,7 +110,7 @@ async fn authenticate(
     let client = context.client_for(vhost, request.headers(), token).await?;
     let caller = Management::new(&context).caller(client.principal);
     request.extensions_mut().insert(caller.clone());
-    request.extensions_mut().insert(Admin { caller, context, query });
+    request.extensions_mut().insert(Admin { caller, context, query, expected: Expected::Anything });
     Ok(next.run(request).await)
 }
 
@@ -167,6 +171,7 @@ struct Admin {
     caller: Caller,
     context: Arc<HttpContext>,
     query: Query,
+    expected: Expected,
 }
 
 impl<S: Sync> FromRequestParts<S> for Admin {
@@ -217,7 +222,7 @@ impl Json {
         Self(StatusCode::CREATED, json!(value))
     }
 
-    /// The response to a `PUT`.
+    /// The response to a request that creates an object unless it exists.
     fn stored(is_new: bool, value: impl Serialize) -> Self {
         if is_new { Self::created(value) } else { Self::ok(value) }
     }

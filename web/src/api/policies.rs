@@ -10,6 +10,7 @@ use framegate_management::identity::Change;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::etags::{Tagged, TaggedResult};
 use super::input::{body, nullable};
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
@@ -34,9 +35,9 @@ async fn list(admin: Admin, kind: PolicyKind, member: &'static str) -> ApiResult
     Listing::new(member, &["name", "pattern"]).respond(&admin.query, policies)
 }
 
-async fn show(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> ApiResult {
+async fn show(admin: Admin, Path(name): Path<String>, kind: PolicyKind) -> TaggedResult {
     let vhost = admin.vhost()?;
-    Ok(Json::ok(vhost.once_durable(vhost.policy(kind, &name)).await?))
+    Ok(Tagged::of(&vhost.once_durable(vhost.policy(kind, &name)).await?))
 }
 
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes, kind: PolicyKind) -> ApiResult {

@@ -30,7 +30,7 @@ async fn list(admin: Admin) -> ApiResult {
         let known = Vec::from_iter(known()).join(", ");
         return Err(Error::bad_request(format!("invalid reason {reason:?}: expected one of {known}")));
     }
-    let mut problems = admin.caller.problems(admin.scope()?.as_ref()).await?;
+    let mut problems = admin.caller.problems(admin.scope()?.as_ref(), since_ms).await?;
     problems.retain(|problem| {
         problem.last_ms >= since_ms
             && admin.selects("reason", Some(&problem.reason))

@@ -6,6 +6,7 @@ use axum::extract::Path;
 use axum::routing::{get, post};
 use framegate_broker::Define;
 
+use super::etags::{Tagged, TaggedResult};
 use super::filter::Filter;
 use super::input::{QueueBody, body, flag};
 use super::paging::Listing;
@@ -25,14 +26,15 @@ async fn list(admin: Admin) -> ApiResult {
     Listing::new("queues", &["name"]).respond(&admin.query, queues)
 }
 
-async fn show(admin: Admin, Path(queue): Path<String>) -> ApiResult {
-    Ok(Json::ok(admin.vhost()?.queue(&queue_name(&queue)?).await?))
+async fn show(admin: Admin, Path(queue): Path<String>) -> TaggedResult {
+    Ok(Tagged::of(&admin.vhost()?.queue(&queue_name(&queue)?).await?))
 }
 
 async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let spec = body::<QueueBody>(&bytes)?.spec()?;
-    Ok(Json::created(vhost.declare_queue(spec).await?))
+    let is_new = admin.check_new("queue", &spec.name, vhost.queue(&spec.name).await.is_ok())?;
+    Ok(Json::stored(is_new, vhost.declare_queue(spec).await?))
 }
 
 async fn remove(admin: Admin, Path(queue): Path<String>) -> ApiResult {

@@ -12,6 +12,7 @@ use framegate_frame::names::DATACONTENTTYPE;
 use framegate_management::Error;
 use serde_json::{Value, json};
 
+use super::etags::{Versioned as _, encode, with_etags};
 use super::input::{body, integer};
 use super::messages::{PublishBody, build_frame, page_size, send};
 use super::payload::Excerpt;
@@ -28,11 +29,22 @@ async fn list(admin: Admin) -> ApiResult {
     let max = page_size(&admin)?;
     let data_max = integer(&admin.query, "data_max")?.unwrap_or(usize::MAX);
     let (messages, more) = vhost.retained_messages(&pattern, after, max).await?;
-    let messages: Vec<_> = messages.iter().map(|message| describe(message, data_max)).collect();
+    let rows: Vec<_> = messages.iter().map(|message| describe(message, data_max)).collect();
     let mut warnings = Warnings::default();
     warnings.check_pattern(&pattern);
     warnings.log(admin.context.state());
-    Ok(Json::ok(warnings.attach(json!({ "messages": messages, "more": more }))))
+    let page = Json::ok(warnings.attach(json!({ "messages": rows, "more": more })));
+    with_etags(&admin, page, "messages", &|row| {
+        let message = messages.iter().find(|message| row["topic"] == message.topic.as_str())?;
+        Some((format!("retained?topic={}", encode(&row["topic"])), message.etag()))
+    })
+}
+
+/// Returns the entity tag of a topic's retained message.
+pub(super) async fn etag(admin: &Admin, topic: &str) -> Result<String, Error> {
+    let (messages, _) = admin.vhost()?.retained_messages(&Name::topic(topic)?, Name::default(), 1).await?;
+    let missing = || Error::not_found(format!("topic '{topic}' has no retained message"));
+    Ok(messages.first().ok_or_else(missing)?.etag())
 }
 
 fn describe(message: &FeedEvent, data_max: usize) -> Value {

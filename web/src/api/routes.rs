@@ -6,10 +6,11 @@ use axum::extract::Path;
 use axum::routing::get;
 use framegate_adaptor_api::Warnings;
 use framegate_broker::Name;
-use framegate_broker::routes::{Endpoint, RouteError, RouteInfo, RouteSpec, Routes};
+use framegate_broker::routes::{Endpoint, RouteError, RouteInfo, RouteSpec, RouteState, Routes};
 use framegate_management::Error;
 use framegate_management::identity::Identity;
 
+use super::etags::{Tagged, TaggedResult};
 use super::input::{body, flag};
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
@@ -26,9 +27,13 @@ async fn list(admin: Admin) -> ApiResult {
     Listing::new("routes", &["name", "from", "to"]).respond(&admin.query, read(&admin).await?)
 }
 
-async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    let route = read(&admin).await?.into_iter().find(|route| route.spec.name() == name);
-    Ok(Json::ok(route.ok_or(RouteError::NotFound(name))?))
+pub(super) async fn find(admin: &Admin, name: &str) -> Result<RouteInfo, Error> {
+    let route = read(admin).await?.into_iter().find(|route| route.spec.name() == name);
+    Ok(route.ok_or_else(|| RouteError::NotFound(name.to_owned()))?)
+}
+
+async fn show(admin: Admin, Path(name): Path<String>) -> TaggedResult {
+    Ok(Tagged::of(&find(&admin, &name).await?))
 }
 
 async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
@@ -60,10 +65,12 @@ async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
         warnings.push(warning);
     }
     let name = spec.name().to_string();
+    let is_same = |route: &RouteInfo| route.spec.name() == name && route.state != RouteState::Draining;
+    let is_new = admin.check_new("route", &name, read(&admin).await?.iter().any(is_same))?;
     let route = admin.context.state().get::<Routes>().add(admin.caller.principal(), spec).await?;
     admin.caller.audit("add route", Some(&selected), &name);
     warnings.log(admin.context.state());
-    Ok(Json::created(warnings.attach(route)))
+    Ok(Json::stored(is_new, warnings.attach(route)))
 }
 
 /// Returns a warning if binding to the source exchange with the default key `#` has an unexpected effect.

@@ -9,6 +9,7 @@ use framegate_management::Error;
 use framegate_management::internal::{SCHEMA_COMPILER, schema_warnings};
 use serde_json::{Map, Value};
 
+use super::etags::{Tagged, TaggedResult, schema_etag};
 use super::input::body;
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
@@ -22,9 +23,10 @@ async fn list(admin: Admin) -> ApiResult {
     Listing::new("schemas", &["name", "pattern"]).respond(&admin.query, schemas)
 }
 
-async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
+async fn show(admin: Admin, Path(name): Path<String>) -> TaggedResult {
     let vhost = admin.vhost()?;
-    Ok(Json::ok(vhost.once_durable(vhost.schema(&name)).await?))
+    let schema = vhost.once_durable(vhost.schema(&name)).await?;
+    Ok(Tagged(schema_etag(&schema), Json::ok(schema)))
 }
 
 async fn store(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {

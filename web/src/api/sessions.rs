@@ -6,11 +6,14 @@
 use axum::Router;
 use axum::routing::get;
 use framegate_management::Error;
+use serde_json::json;
 
+use super::etags::{encode, session_etag, with_etags};
 use super::input::integer;
 use super::{Admin, ApiResult, Json};
 
 const DEFAULT_PAGE: usize = 100;
+const SEARCH_PAGE: usize = 1000;
 
 pub(super) fn routes() -> Router {
     Router::new().route("/sessions", get(list).delete(remove)).route("/sessions/totals", get(totals))
@@ -22,7 +25,27 @@ async fn list(admin: Admin) -> ApiResult {
     let search = query.get("search").map_or("", String::as_str);
     let offset = integer(query, "offset")?.unwrap_or(0);
     let max = integer(query, "max")?.unwrap_or(DEFAULT_PAGE);
-    Ok(Json::ok(admin.vhost()?.sessions(search, offset, max).await?))
+    let page = Json::ok(admin.vhost()?.sessions(search, offset, max).await?);
+    with_etags(&admin, page, "sessions", &|row| {
+        let url = format!("sessions?protocol={}&id={}", encode(&row["protocol"]), encode(&row["id"]));
+        Some((url, session_etag(row)))
+    })
+}
+
+/// Returns the entity tag of a session. The search also finds the ids that contain `id`.
+pub(super) async fn etag(admin: &Admin, protocol: &str, id: &str) -> Result<String, Error> {
+    let vhost = admin.vhost()?;
+    let mut offset = 0;
+    loop {
+        let page = vhost.sessions(id, offset, SEARCH_PAGE).await?.sessions;
+        if let Some(session) = page.iter().find(|session| session.protocol == protocol && session.id == id) {
+            return Ok(session_etag(&json!(session)));
+        }
+        if page.len() < SEARCH_PAGE {
+            return Err(Error::not_found(format!("session {id:?} does not exist")));
+        }
+        offset += SEARCH_PAGE;
+    }
 }
 
 async fn totals(admin: Admin) -> ApiResult {

@@ -20,6 +20,7 @@ use framegate_management::{Error, Group, Topic, TopicList, TopicOrder, TopicQuer
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::etags::{Tagged, TaggedResult, Versioned as _};
 use super::filter::Filter;
 use super::input::{TopicBody, body, integer, nullable};
 use super::paging::Listing;
@@ -80,24 +81,24 @@ pub(super) struct TopicWithGroups {
     groups: Vec<Group>,
 }
 
-async fn show(admin: Admin, Path(topic): Path<String>) -> ApiResult {
+async fn show(admin: Admin, Path(topic): Path<String>) -> TaggedResult {
     let vhost = admin.vhost()?;
-    let topic = name(&topic)?;
-    Ok(Json::ok(TopicWithGroups {
-        topic: vhost.topic(&topic).await?,
-        groups: vhost.groups(Some(topic)).await?,
-    }))
+    let name = name(&topic)?;
+    let topic = vhost.topic(&name).await?;
+    let groups = vhost.groups(Some(name)).await?;
+    Ok(Tagged(topic.etag(), Json::ok(TopicWithGroups { topic, groups })))
 }
 
 async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let spec = body::<TopicBody>(&bytes)?.spec()?;
     let topic = spec.name.clone();
+    let is_new = admin.check_new("topic", &topic, vhost.topic(&topic).await.is_ok())?;
     vhost.define(Define::Topic(spec)).await?;
     let mut warnings = Warnings::default();
     warnings.check_topic(&topic);
     warnings.log(admin.context.state());
-    Ok(Json::created(warnings.attach(vhost.topic(&topic).await?)))
+    Ok(Json::stored(is_new, warnings.attach(vhost.topic(&topic).await?)))
 }
 
 /// A change of retention. An absent limit stays, and `null` restores the server's default.

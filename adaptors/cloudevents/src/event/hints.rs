@@ -7,8 +7,10 @@
 //!                 b  no content type was given, data was bytes
 //!                 t  data was a JSON string, though its media type is not textual
 //!                 e  data was present but empty
-//! type   i integer, b boolean; attributes that are not listed are text
+//! type   i integer, b boolean, f fraction; attributes that are not listed are text
 //! ```
+//!
+//! The admin API writes these types for its headers too. Only it has fractions, which are text in an event.
 
 use std::borrow::Cow;
 
@@ -55,6 +57,11 @@ impl<'a> Hints<'a> {
             }
         }
         Scalar::Text
+    }
+
+    /// Returns whether the attribute `name` was published as a number that is not an integer.
+    pub(crate) fn is_fraction(self, name: &str) -> bool {
+        self.0.split(';').skip(1).any(|typed| typed.strip_prefix('f') == Some(name))
     }
 
     fn flag(self, flag: char) -> bool {

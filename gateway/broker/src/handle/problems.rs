@@ -44,17 +44,22 @@ impl Broker {
 }
 
 impl Admin<'_> {
-    /// Returns the recent problems of a vhost, in no particular order. They name other users and any object, so
-    /// only a user who may monitor the broker gets them.
+    /// Returns the recent problems of a vhost, in no particular order. Each counts its incidents from `since_ms`
+    /// on. They name other users and any object, so only a user who may monitor the broker gets them.
     ///
     /// # Errors
     /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal may not enter or monitor it.
-    pub fn problems(self, principal: &Principal, vhost: &Name) -> Result<Vec<Problem>, BrokerError> {
+    pub fn problems(
+        self,
+        principal: &Principal,
+        vhost: &Name,
+        since_ms: u64,
+    ) -> Result<Vec<Problem>, BrokerError> {
         self.broker.check_vhost(principal, vhost)?;
         if !principal.may_monitor() {
             return Err(principal.forbidden(Access::Read, Kind::Vhost, vhost, vhost));
         }
-        Ok(self.broker.shared().problems.recent(|other| other == vhost))
+        Ok(self.broker.shared().problems.recent(vhost, since_ms))
     }
 
     /// Removes the recent problems of all vhosts and returns them, so that a mirror can pass them to the owner.

@@ -162,6 +162,7 @@ fn decode_content(
         | RecordKind::OriginalLsn
         | RecordKind::QueueCounters
         | RecordKind::TopicCounters
+        | RecordKind::DeletedEvents
         | RecordKind::Dedup => {
             snapshot::decode(kind, f)?.ok_or_else(|| DecodeError("not a snapshot record".to_owned()))?
         }

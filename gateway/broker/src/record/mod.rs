@@ -148,6 +148,8 @@ pub(crate) enum Record {
     QueueCounters { queue: QueueId, next: Seq, delivered: Seq },
     /// Restores a topic's next offset and the LSN of the newest event removed by retention.
     TopicCounters { topic: TopicId, next: Offset, trimmed_to: Lsn },
+    /// Restores the number of events that clients have removed from a topic.
+    DeletedEvents { topic: TopicId, count: u64 },
     /// Creates or replaces a job.
     Job(PackedJob),
     /// Trims a job's log to its newest `keep` lines, then appends `line`.

@@ -5,6 +5,7 @@
 //! OriginalLsn    the original LSN of the next record
 //! QueueCounters  queue, next sequence number, delivery watermark
 //! TopicCounters  topic, next offset, LSN of the newest event removed by retention
+//! DeletedEvents  topic, number of events that clients have removed
 //! Dedup          time ms, LSN, offset plus one (0: none), key (16 bytes), content hash u64
 //! Move           queue, sequence number, frame bytes to the end of the record
 //! MoveRef        queue, sequence number, block, offset in the block, length
@@ -74,6 +75,10 @@ pub(super) fn encode(out: &mut Vec<u8>, record: &Record) -> bool {
             put_varint(out, next.0);
             put_varint(out, trimmed_to.0);
         }
+        Record::DeletedEvents { topic, count } => {
+            put_varint(out, topic.0.into());
+            put_varint(out, *count);
+        }
         Record::Dedup { dedup, lsn, offset, time_ms } => {
             put_varint(out, *time_ms);
             put_varint(out, lsn.0);
@@ -105,6 +110,9 @@ pub(super) fn decode(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Reco
             next: Offset(f.varint("next offset")?),
             trimmed_to: Lsn(f.varint("trimmed LSN")?),
         },
+        RecordKind::DeletedEvents => {
+            Record::DeletedEvents { topic: TopicId(f.varint32("topic")?), count: f.varint("count")? }
+        }
         RecordKind::Dedup => {
             let time_ms = f.varint("time")?;
             let lsn = Lsn(f.varint("LSN")?);

@@ -187,6 +187,7 @@ fn samples() -> Vec<(&'static str, Record)> {
         ("original-lsn", Record::OriginalLsn { lsn: Lsn(4_000_000_000) }),
         ("queue-counters", Record::QueueCounters { queue, next: seq, delivered: Seq(6) }),
         ("topic-counters", Record::TopicCounters { topic, next: offset, trimmed_to: Lsn(5) }),
+        ("deleted-events", Record::DeletedEvents { topic, count: 5 }),
         ("remove", Record::Remove { topic, offsets: SeqSet::from_unsorted(vec![Seq(3), Seq(4), Seq(300)]) }),
         ("erasure", Record::Erasure { blocks: SeqSet::one(Seq(1 << 32)) }),
         ("repair-gap", Record::RepairGap),

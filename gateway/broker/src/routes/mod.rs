@@ -32,6 +32,7 @@ mod vhost_tokens;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
@@ -205,6 +206,16 @@ impl Routes {
         {
             relay_task::release_all(routes, self.transports.clone());
         }
+    }
+
+    /// Deletes the relays to and from deleted vhosts, with their backlogs, so that a new vhost of the same name
+    /// exchanges no messages with them. Configured routes stay.
+    ///
+    /// # Errors
+    /// Fails if the broker has stopped.
+    pub async fn detach_vhosts(&self, vhosts: Vec<Name>) -> Result<(), RouteError> {
+        let vhosts = Arc::<[Name]>::from(vhosts);
+        self.call_all(&|_, reply| Command::Detach(Arc::clone(&vhosts), reply)).await
     }
 
     /// Adds a route and creates its endpoints, and returns once both are durable. This is idempotent.

@@ -1,8 +1,8 @@
 //! The task of one relay: a route that a [`RelayPlugin`] runs as a client of both ends.
 //!
 //! - On this server, a relay connects as the user `routes` and counts against the vhost's connection limit.
-//! - Vhosts are found by name. A relay is blocked while its other vhost is missing, and resumes in a new one
-//!   of that name.
+//! - Vhosts are found by name. Deleting a vhost deletes the relays to and from it. A configured relay is blocked
+//!   instead, and resumes in a new vhost of that name.
 //! - A relay from a topic or exchange outside its vhost binds a durable queue there, which it drains and
 //!   deletes when the route is deleted. If a configured route gets another source or key, the old queue stays
 //!   bound until the new one is, so a message may arrive twice.

@@ -40,6 +40,8 @@ pub(super) enum Command {
         force: bool,
         reply: Responder<()>,
     },
+    /// Deletes the relays to and from these vhosts, except configured ones.
+    Detach(Arc<[Name]>, Responder<()>),
     List(Responder<Vec<RouteInfo>>),
     /// Lists the routes that take new messages from this vhost.
     Readers(Responder<Vec<QueueReader>>),
@@ -185,6 +187,7 @@ impl Supervisor {
                     Command::Delete { principal, name, force, reply } => {
                         drop(reply.send(self.delete(&principal, name, force).await));
                     }
+                    Command::Detach(vhosts, reply) => drop(reply.send(self.detach(&vhosts).await)),
                     Command::List(reply) => drop(reply.send(self.list().await)),
                     Command::Readers(reply) => drop(reply.send(Ok(self.readers()))),
                     Command::Reconcile(specs, origin, reply) => {
@@ -411,6 +414,26 @@ impl Supervisor {
         if ids.is_empty() {
             return Err(RouteError::NotFound(name));
         }
+        self.remove(ids, force).await
+    }
+
+    async fn detach(&mut self, vhosts: &[Name]) -> Result<(), RouteError> {
+        let mut ids = Vec::new();
+        for RunningRoute { stored, .. } in self.routes.values() {
+            let mut others = [&stored.spec.from_vhost, &stored.spec.to_vhost].into_iter().flatten();
+            if let Some(other) = others.find(|other| vhosts.iter().any(|vhost| *vhost == other.as_str()))
+                && (stored.origin == RouteOrigin::Api || stored.draining)
+            {
+                let route = stored.spec.name();
+                tracing::info!(vhost = %self.vhost, route, other, "deleting a route whose other vhost was deleted");
+                ids.push(stored.id);
+            }
+        }
+        self.remove(ids, true).await
+    }
+
+    /// Stops and deletes routes. `force` discards their backlogs.
+    async fn remove(&mut self, ids: Vec<u64>, force: bool) -> Result<(), RouteError> {
         for id in ids {
             let Some(RunningRoute { stored, forwarder }) = self.routes.remove(&id) else { continue };
             let progress = forwarder.progress.clone();

@@ -18,7 +18,7 @@ const SLICE_MAX: u64 = 256;
 const PULL_WAIT_MS: u64 = 1000;
 
 /// The result of [`Admin::move_messages`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Moved {
     /// The number of messages that were moved.
@@ -36,8 +36,9 @@ impl Admin<'_> {
     /// was the last to dead-letter. The others keep their positions.
     ///
     /// A message leaves the source in the block that adds it to the target, so a crash neither loses nor
-    /// duplicates it. It keeps its headers, priority and dead-letter history, and its TTL starts again. Like
-    /// a rejection, the move ends a dead-letter cycle. It stops at the target's length or byte limit, even
+    /// duplicates it. It keeps its headers, priority and dead-letter history, and its TTL starts again. A dead
+    /// letter that returns to its queue regains its exchange and keys. Like a rejection, the move ends a dead-letter
+    /// cycle. It stops at the target's length or byte limit, even
     /// if the target would drop its head to make space.
     ///
     /// A job moves with its id, options and dependents, and makes `target` a job queue. A target that is not

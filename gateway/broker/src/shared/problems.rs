@@ -1,13 +1,20 @@
 //! The recent problems of a shard, and what each of its objects has discarded and refused.
 //!
 //! Each reason has a list of its own in each vhost. In a full list, a new problem replaces one of the same user and
-//! destination, or else one of the user who has the most. A flood therefore displaces only itself.
+//! destination, or else one of the user who has the most. A flood therefore displaces only itself. The count of a
+//! displaced problem passes to a summary, so the counts of a reason always add up to its total.
 
+mod summary;
+mod tally;
+
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use foldhash::HashMap;
 
+use self::summary::Summaries;
+use self::tally::Tally;
 use super::Shared;
 use crate::access::Principal;
 use crate::clock::system_time_ms;
@@ -27,6 +34,8 @@ struct Tables {
     vhosts: BTreeMap<Name, VhostProblems>,
     /// The number of problems in all lists.
     len: usize,
+    /// The number of summaries that name a destination.
+    summaries: usize,
     /// The incidents of each reason since startup.
     totals: BTreeMap<Reason, u64>,
 }
@@ -34,9 +43,25 @@ struct Tables {
 #[derive(Default)]
 struct VhostProblems {
     /// The least recently seen problem of each list comes first.
-    recent: BTreeMap<Reason, Vec<Problem>>,
+    recent: BTreeMap<Reason, Vec<Entry>>,
+    displaced: BTreeMap<Reason, Summaries>,
     /// Only objects that exist are counted, which bounds this table.
     counts: HashMap<Place, HashMap<Box<str>, BTreeMap<Reason, u64>>>,
+}
+
+/// A listed problem. Its count and times are kept in `tally`.
+struct Entry {
+    problem: Problem,
+    tally: Tally,
+}
+
+impl VhostProblems {
+    fn since(&self, vhost: &Name, since_ms: u64) -> Vec<Problem> {
+        let listed = self.recent.values().flatten();
+        let listed = listed.filter_map(|entry| entry.tally.describe(since_ms, || entry.problem.clone()));
+        let displaced = self.displaced.iter().flat_map(|(reason, list)| list.since(vhost, *reason, since_ms));
+        listed.chain(displaced).collect()
+    }
 }
 
 impl ProblemLog {
@@ -95,19 +120,23 @@ impl ProblemLog {
         self.record(&incident, topology, now_ms);
     }
 
-    /// Returns the problems of the selected vhosts, in no particular order.
-    pub(crate) fn recent(&self, is_selected: impl Fn(&Name) -> bool) -> Vec<Problem> {
-        let tables = self.0.locked();
-        let selected = tables.vhosts.iter().filter(|(vhost, _)| is_selected(vhost));
-        selected.flat_map(|(_, problems)| problems.recent.values().flatten().cloned()).collect()
+    /// Returns the problems of a vhost, in no particular order. Each counts its incidents from `since_ms` on.
+    pub(crate) fn recent(&self, vhost: &Name, since_ms: u64) -> Vec<Problem> {
+        self.0.locked().vhosts.get(vhost).map(|problems| problems.since(vhost, since_ms)).unwrap_or_default()
     }
 
     /// Removes and returns all problems. The counters stay.
     pub(crate) fn take(&self) -> Vec<Problem> {
         let mut tables = self.0.locked();
         tables.len = 0;
-        let lists = tables.vhosts.values_mut().flat_map(|problems| std::mem::take(&mut problems.recent));
-        lists.flat_map(|(_, list)| list).collect()
+        tables.summaries = 0;
+        let mut taken = Vec::new();
+        for (vhost, problems) in &mut tables.vhosts {
+            taken.extend(problems.since(vhost, 0));
+            problems.recent.clear();
+            problems.displaced.clear();
+        }
+        taken
     }
 
     pub(crate) fn totals(&self) -> BTreeMap<Reason, u64> {
@@ -144,6 +173,7 @@ impl ProblemLog {
         let mut tables = self.0.locked();
         if let Some(removed) = tables.vhosts.remove(vhost) {
             tables.len -= removed.recent.values().map(Vec::len).sum::<usize>();
+            tables.summaries -= removed.displaced.values().map(Summaries::len).sum::<usize>();
         }
     }
 }
@@ -154,36 +184,40 @@ impl Tables {
     }
 
     fn list(&mut self, incident: &Incident<'_>, now_ms: u64) {
-        let list = self.vhost(incident.vhost).recent.entry(incident.reason).or_default();
-        let is_same_source = |problem: &Problem| {
+        let problems = self.vhosts.entry(incident.vhost.clone()).or_default();
+        let list = problems.recent.entry(incident.reason).or_default();
+        let is_same_source = |Entry { problem, .. }: &Entry| {
             problem.place == incident.place
                 && problem.destination == cut(incident.destination)
                 && problem.user == cut(incident.client.user)
         };
         let equal =
-            list.iter().rposition(|problem| problem.key == cut(incident.key) && is_same_source(problem));
+            list.iter().rposition(|entry| entry.problem.key == cut(incident.key) && is_same_source(entry));
         let displaced = || list.iter().position(is_same_source).unwrap_or_else(|| most_repeated(list));
         let reused = equal.or_else(|| (list.len() == PROBLEMS_PER_REASON_MAX).then(displaced));
         // Reusing a problem's buffers keeps a flood free of allocations.
-        let mut problem = reused.map_or_else(|| blank(incident), |index| list.remove(index));
-        if equal.is_none() {
-            problem.count = 0;
-            problem.first_ms = now_ms;
+        let blank = || Entry { problem: blank(incident.vhost, incident.reason), tally: Tally::default() };
+        let mut entry = reused.map_or_else(blank, |index| list.remove(index));
+        if equal.is_none() && reused.is_some() {
+            problems.displaced.entry(incident.reason).or_default().absorb(&mut entry, &mut self.summaries);
         }
-        update(&mut problem, incident, now_ms);
-        list.push(problem);
+        update(&mut entry.problem, incident);
+        entry.tally.add(incident.count, now_ms);
+        list.push(entry);
         self.len += usize::from(reused.is_none());
         if self.len > PROBLEMS_MAX {
             self.shorten_longest_list();
         }
     }
 
-    /// Drops the oldest problem of the longest list. Of equally long lists, the stalest one loses it.
+    /// Displaces the oldest problem of the longest list. Of equally long lists, the stalest one loses it.
     fn shorten_longest_list(&mut self) {
-        let lists = self.vhosts.values_mut().flat_map(|problems| problems.recent.values_mut());
-        let age = |list: &Vec<Problem>| std::cmp::Reverse(list.first().map(|problem| problem.last_ms));
-        if let Some(list) = lists.max_by_key(|list| (list.len(), age(list))) {
-            list.remove(0);
+        let rank = |list: &Vec<Entry>| (list.len(), Reverse(list.first().map(|entry| entry.tally.last_ms())));
+        let longest =
+            self.vhosts.values_mut().max_by_key(|problems| problems.recent.values().map(rank).max());
+        let Some(VhostProblems { recent, displaced, .. }) = longest else { return };
+        if let Some((reason, list)) = recent.iter_mut().max_by_key(|(_, list)| rank(list)) {
+            displaced.entry(*reason).or_default().absorb(&mut list.remove(0), &mut self.summaries);
             list.shrink_to_fit();
             self.len -= 1;
         }
@@ -191,19 +225,19 @@ impl Tables {
 }
 
 /// Returns the oldest problem of the user with the most problems, at that user's most frequent destination.
-fn most_repeated(list: &[Problem]) -> usize {
+fn most_repeated(list: &[Entry]) -> usize {
     let repeats = |problem: &Problem| {
-        let of_user = || list.iter().filter(|other| other.user == problem.user);
+        let of_user = || list.iter().map(|entry| &entry.problem).filter(|other| other.user == problem.user);
         (of_user().count(), of_user().filter(|other| other.destination == problem.destination).count())
     };
-    (0..list.len()).rev().max_by_key(|index| repeats(&list[*index])).unwrap_or(0)
+    (0..list.len()).rev().max_by_key(|index| repeats(&list[*index].problem)).unwrap_or(0)
 }
 
-fn blank(incident: &Incident<'_>) -> Problem {
+fn blank(vhost: &Name, reason: Reason) -> Problem {
     Problem {
-        vhost: incident.vhost.to_string(),
-        reason: incident.reason,
-        place: incident.place,
+        vhost: vhost.to_string(),
+        reason,
+        place: Place::Vhost,
         destination: String::new(),
         key: String::new(),
         message_id: String::new(),
@@ -217,10 +251,8 @@ fn blank(incident: &Incident<'_>) -> Problem {
     }
 }
 
-fn update(problem: &mut Problem, incident: &Incident<'_>, now_ms: u64) {
+fn update(problem: &mut Problem, incident: &Incident<'_>) {
     problem.place = incident.place;
-    problem.count += incident.count;
-    problem.last_ms = now_ms;
     for (buffer, text) in [
         (&mut problem.destination, incident.destination),
         (&mut problem.key, incident.key),
@@ -305,8 +337,12 @@ mod tests {
             self.log.record(&incident, &self.topology, now_ms);
         }
 
+        fn all(&self) -> Vec<Problem> {
+            self.vhosts.iter().flat_map(|vhost| self.log.recent(vhost, 0)).collect()
+        }
+
         fn find(&self, key: &str) -> Option<Problem> {
-            self.log.recent(|_| true).into_iter().find(|problem| problem.key == key)
+            self.all().into_iter().find(|problem| problem.key == key)
         }
     }
 
@@ -316,7 +352,7 @@ mod tests {
         [5, 6, 9].into_iter().for_each(|now_ms| log.record(0, "ann", "amq.direct", "a", now_ms));
         let problem = log.find("a").unwrap();
         assert_eq!([problem.count, problem.first_ms, problem.last_ms], [3, 5, 9]);
-        assert_eq!(log.log.recent(|_| true).len(), 1);
+        assert_eq!(log.all().len(), 1);
     }
 
     #[test]
@@ -345,12 +381,28 @@ mod tests {
         for vhost in 1..40 {
             (0..100).for_each(|index| log.record(vhost, &long, &long, &format!("{index}{long}"), 2));
         }
-        let problems = log.log.recent(|_| true);
-        assert_eq!(problems.len(), PROBLEMS_MAX);
+        let problems = log.all();
+        assert_eq!(problems.iter().filter(|problem| !problem.key.is_empty()).count(), PROBLEMS_MAX);
+        assert_eq!(problems.iter().map(|problem| problem.count).sum::<u64>(), 1 + 39 * 100);
         assert!(format!("{problems:?}").len() < 3 * 512 * 1024);
         assert!(log.find("rare").is_some());
         (1..40).for_each(|vhost| log.log.remove_vhost(&log.vhosts[vhost]));
         assert_eq!(log.log.0.locked().len, 1);
+    }
+
+    #[test]
+    fn counts_cover_the_requested_time() {
+        const MINUTE_MS: u64 = 60_000;
+        let log = Log::with_vhosts(1);
+        let end_ms = 3 * 24 * 60 * MINUTE_MS;
+        for now_ms in (0..end_ms).step_by(5000) {
+            log.record(0, "ann", "amq.direct", "steady", now_ms);
+            log.record(0, "ann", "amq.topic", &now_ms.to_string(), now_ms);
+        }
+        for (span_ms, each) in [(10_000, 2), (15 * MINUTE_MS, 180), (60 * MINUTE_MS, 720), (end_ms, 51_840)] {
+            let problems = log.log.recent(&log.vhosts[0], end_ms - span_ms);
+            assert_eq!(problems.iter().map(|problem| problem.count).sum::<u64>(), 2 * each, "{span_ms} ms");
+        }
     }
 
     #[test]
@@ -359,7 +411,7 @@ mod tests {
         let address = format!("{}secret", crate::types::job_message::JOB_REPLY_PREFIX);
         let incident = Incident::new(&log.vhosts[0], Reason::NotFound, Place::Queue, &address);
         log.log.record(&Incident { key: &address, detail: &address, ..incident }, &log.topology, 1);
-        let listed = format!("{:?}", log.log.recent(|_| true));
+        let listed = format!("{:?}", log.all());
         assert!(listed.contains("NotFound") && !listed.contains("secret"), "{listed}");
     }
 }

@@ -314,6 +314,9 @@ impl State {
                     topic.entries.skip_to(next.0);
                 });
             }
+            Record::DeletedEvents { topic, count } => {
+                self.topics.update(topic, |topic| topic.deleted = count);
+            }
             Record::Dedup { dedup, lsn, offset, time_ms } => self.dedups.restore(dedup, lsn, offset, time_ms),
             Record::Put { key, body } => {
                 if let Some((block, offset)) = body_location(body, at) {

@@ -399,6 +399,7 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
         trimmed_to,
         trimmed_at: _,
         trimmed_ms: _,
+        deleted,
         removed,
         // The envelopes mark these.
         resent: _,
@@ -430,6 +431,9 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
     Export::put(encoder, &Record::TopicCounters { topic, next, trimmed_to: *trimmed_to });
     if let Some(removed) = removed {
         Export::put(encoder, &Record::Remove { topic, offsets: removed.to_seqs() });
+    }
+    if *deleted > 0 {
+        Export::put(encoder, &Record::DeletedEvents { topic, count: *deleted });
     }
     None
 }

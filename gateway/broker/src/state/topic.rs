@@ -92,6 +92,8 @@ pub(crate) struct TopicState {
     pub(crate) trimmed_at: Lsn,
     /// The time of that event, or 0 if its removal preceded the loaded snapshot.
     pub(crate) trimmed_ms: u64,
+    /// The number of events that clients have removed since the topic was created.
+    pub(crate) deleted: u64,
     /// The offsets that clients have removed, above the newest one that retention has removed.
     pub(super) removed: Option<Box<RangeSet>>,
     /// The offsets of the dead letters that were resent to one group, which no other reader may see.
@@ -114,6 +116,7 @@ impl TopicState {
             trimmed_to: Lsn(0),
             trimmed_at: Lsn(0),
             trimmed_ms: 0,
+            deleted: 0,
             removed: None,
             resent: None,
             envelopes: Envelopes::default(),
@@ -235,6 +238,7 @@ impl TopicState {
         for (first, len) in offsets.runs() {
             self.entries.take_range(*first, first + len, |offset, entry| {
                 self.count -= 1;
+                self.deleted += 1;
                 self.bytes -= u64::from(entry.len);
                 self.envelopes.remove(offset);
             });

@@ -18,7 +18,7 @@ pub struct Schedule {
     pub number: u64,
     /// The next run time, in Unix milliseconds.
     pub next_ms: u64,
-    /// The number of runs so far.
+    /// The number of runs that have created a job.
     pub runs: u64,
 }
 
@@ -31,8 +31,8 @@ pub struct NewSchedule {
     pub frame: Frame,
     /// The delay of each job.
     pub delay_ms: u64,
-    /// The options of each job. A run whose deduplication key is already held creates no job, but still
-    /// counts towards `runs_max`.
+    /// The options of each job. A run whose deduplication key is already held creates no job, and does not
+    /// count towards `runs_max`.
     pub options: JobOptions,
     /// The interval or cron expression.
     pub timing: Timing,

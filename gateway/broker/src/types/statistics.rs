@@ -55,6 +55,8 @@ pub struct Traffic {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueStats {
+    /// Distinguishes the queue from earlier ones of its name.
+    pub id: u32,
     /// The queue's vhost.
     pub vhost: Name,
     /// The queue's name.
@@ -91,6 +93,8 @@ pub struct QueueStats {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicStats {
+    /// Distinguishes the topic from earlier ones of its name.
+    pub id: u32,
     /// The topic's vhost.
     pub vhost: Name,
     /// The topic's name.
@@ -111,6 +115,8 @@ pub struct TopicStats {
     pub idle_ms: Option<u64>,
     /// Events appended since the topic was created.
     pub published: u64,
+    /// Events that clients have removed since the topic was created.
+    pub deleted: u64,
     /// The age limit in force.
     pub age_ms_max: u64,
     /// The size limit in force.

@@ -101,13 +101,43 @@ impl Graph {
         }))
     }
 
-    /// Keeps the protocols and at most `max` other nodes: the busiest, then the deepest.
+    /// Returns the nodes beyond the `max` busiest, then deepest, that have an edge. Nodes without one come last.
+    ///
+    /// A node is kept together with its best neighbour, because the diagram shows only linked nodes.
+    fn omitted(&self, max: usize) -> Vec<Key> {
+        let amq_topic = Key::new(FlowKind::Exchange, AMQ_TOPIC);
+        // `link_topics` gives these their edges.
+        let is_linked_later = |key: &Key| key.kind == FlowKind::Topic && self.nodes.contains_key(&amq_topic);
+        let rank = |key: &Key| {
+            let node = &self.nodes[key];
+            let rate = hundredths(node.rate_in.max(node.rate_out));
+            (rate, node.edges > 0 || is_linked_later(key), node.messages.unwrap_or(0), node.edges)
+        };
+        let mut neighbours = BTreeMap::<&Key, Vec<&Key>>::new();
+        for (from, to) in self.edges.keys() {
+            neighbours.entry(from).or_default().push(to);
+            neighbours.entry(to).or_default().push(from);
+        }
+        let mut ranked: Vec<_> = self.nodes.keys().filter(|key| !key.is_protocol()).collect();
+        ranked.sort_by_cached_key(|key| Reverse(rank(key)));
+        let mut kept = BTreeSet::new();
+        for &key in &ranked {
+            if kept.len() == max {
+                break;
+            }
+            kept.insert(key);
+            let mut linked = neighbours.remove(key).unwrap_or_default();
+            linked.extend(is_linked_later(key).then_some(&amq_topic));
+            if kept.len() < max && !linked.iter().any(|other| other.is_protocol() || kept.contains(other)) {
+                kept.extend(linked.into_iter().max_by_key(|other| rank(other)));
+            }
+        }
+        ranked.into_iter().filter(|key| !kept.contains(key)).cloned().collect()
+    }
+
+    /// Keeps the protocols and at most `max` other nodes.
     pub(super) fn reduce(mut self, max: usize, interval_ms: u64) -> Flow {
-        let mut ranked: Vec<_> = self.nodes.iter().filter(|(key, _)| !key.is_protocol()).collect();
-        ranked.sort_by_cached_key(|(_, node)| {
-            Reverse((hundredths(node.rate_in.max(node.rate_out)), node.messages.unwrap_or(0), node.edges))
-        });
-        let omitted: Vec<Key> = ranked.into_iter().skip(max).map(|(key, _)| key.clone()).collect();
+        let omitted = self.omitted(max);
         for key in &omitted {
             self.nodes.remove(key);
         }

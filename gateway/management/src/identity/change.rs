@@ -164,6 +164,13 @@ pub enum Change {
         /// The [digest](super::Directory::stored_tokens) of its secret.
         digest: String,
     },
+    /// Changes nothing, and fails the batch unless a user was in this state before it.
+    RequireUser {
+        /// The user.
+        name: String,
+        /// The user's entity tag, or `None` if the user must not exist.
+        etag: Option<String>,
+    },
 }
 
 /// The password in [`Change::PutUser`].
@@ -274,6 +281,9 @@ pub enum IdentityError {
     /// The entry is read-only or exists already, no administrator would be left, or a limit is reached.
     #[error("{0}")]
     Conflict(String),
+    /// A [`Change::RequireUser`] has failed.
+    #[error("user {0:?} was changed in the meantime")]
+    Changed(String),
     /// Shard 0 cannot be reached or written. The batch may have been applied.
     #[error("{0}")]
     Unavailable(String),

@@ -1,5 +1,6 @@
 //! An immutable view of all users, tokens and vhosts.
 
+use serde_json::json;
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use super::model::{Source, Token, User, Vhost};
 use super::password::with_digest;
 use super::records::{Records, Table};
 use super::totals::Totals;
+use crate::etag::etag;
 
 /// The configured and the stored entries at one moment. A configured user hides a stored one of its name.
 pub struct Directory {
@@ -24,6 +26,26 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Returns the entity tag of a user, which covers its password and all of its access.
+    #[must_use]
+    pub fn user_etag(&self, name: &str) -> Option<String> {
+        self.user(name).map(|user| etag(&json!(user)))
+    }
+
+    /// Returns the entity tag of a token, which covers its secret.
+    #[must_use]
+    pub fn token_etag(&self, name: &str) -> Option<String> {
+        let digest = self.records.tokens.get(name).map(|record| &record.digest);
+        self.token(name).map(|token| etag(&json!([token, digest])))
+    }
+
+    /// Returns the entity tag of a vhost, which distinguishes it from earlier ones of its name.
+    #[must_use]
+    pub fn vhost_etag(&self, name: &str) -> Option<String> {
+        let created_at_ms = self.records.vhosts.get(name).map(|record| record.created_at_ms);
+        self.vhost(name).map(|vhost| etag(&json!([vhost, created_at_ms])))
+    }
+
     /// Creates a directory without stored entries.
     pub(super) fn new(configured: Arc<Configured>) -> Self {
         let users = configured.users.iter().map(|(name, account)| (Arc::from(&**name), Arc::clone(account)));

@@ -37,6 +37,14 @@ pub(super) fn apply(directory: &Directory, batch: &Batch, now_ms: u64) -> Result
         BATCH_PASSWORDS_MAX,
     )?;
 
+    for change in &batch.changes {
+        if let Change::RequireUser { name, etag } = change
+            && directory.user_etag(name) != *etag
+        {
+            return Err(IdentityError::Changed(name.clone()));
+        }
+    }
+
     let mut editor = Editor {
         configured: &directory.configured,
         records: directory.records.clone(),
@@ -171,6 +179,7 @@ impl Editor<'_> {
                 }
                 revocations::add(&mut self.records.revocations, user, vhost, cutoff, self.now_ms)
             }
+            Change::RequireUser { .. } => Ok(Outcome::Updated),
             Change::SetClusterName { name } => {
                 check_name("cluster name", name)?;
                 self.records.settings.cluster_name = Some(name.clone());
@@ -664,7 +673,7 @@ fn check_administrator(before: &Directory, after: &Records, totals: Totals, acto
     }
     let message = if before.allows_anonymous() {
         "the first user or token ends anonymous access, so it needs the tag administrator, and a password \
-         or no expiry"
+         or no expiry; a user's name must have no colon, or it could not log in over HTTP"
     } else if before.totals.administrators > 0 {
         "this would remove the last administrator; create another one first"
     } else {

@@ -198,9 +198,9 @@ impl Identity {
         self.apply(actor, vec![change]).await.map_err(|error| match error {
             IdentityError::NotFound { .. } => RevokeError::NotFound(error.to_string()),
             IdentityError::Conflict(detail) => RevokeError::Limit(detail),
-            IdentityError::Invalid(detail) | IdentityError::Unavailable(detail) => {
-                RevokeError::Unavailable(detail)
-            }
+            IdentityError::Invalid(detail)
+            | IdentityError::Changed(detail)
+            | IdentityError::Unavailable(detail) => RevokeError::Unavailable(detail),
         })?;
         let actor = actor.name().as_str();
         let vhost = if is_everywhere { ANY_VHOST } else { vhost };

@@ -11,7 +11,7 @@ use super::scopes::account::has_tag;
 pub(super) struct Totals {
     /// The scopes, permissions and topic permissions of the stored users and tokens.
     pub(super) permissions: usize,
-    /// The administrators who have a password or a token that does not expire.
+    /// The administrators who can log in over HTTP with a password, or with a token that does not expire.
     pub(super) administrators: usize,
     /// The users whose password takes an Argon2 hash to verify.
     pub(super) slow_hashes: usize,
@@ -49,7 +49,10 @@ impl Totals {
         Self {
             permissions: user.scopes.len() + user.permissions.len() + user.topic_permissions.len(),
             administrators: usize::from(
-                user.password.is_some() && is_administrator(&user.name, &user.tags, &user.scopes),
+                // HTTP's Basic authentication ends a name at its first colon.
+                user.password.is_some()
+                    && !user.name.contains(':')
+                    && is_administrator(&user.name, &user.tags, &user.scopes),
             ),
             slow_hashes: usize::from(user.password.as_ref().is_some_and(PasswordHash::is_slow)),
         }

@@ -65,6 +65,8 @@ pub struct ServedVhosts {
     applied: Option<Table<VhostRecord>>,
     /// The newest entries whose deleted users and tokens the shard knows of.
     accounts: Records,
+    /// The revision up to which the relays of deleted vhosts have been deleted. `None` before the first update.
+    detached_in: Option<u64>,
 }
 
 impl ServedVhosts {
@@ -94,6 +96,7 @@ impl ServedVhosts {
             served: BTreeSet::new(),
             applied: None,
             accounts: Records::default(),
+            detached_in: None,
         })
     }
 
@@ -140,6 +143,8 @@ impl ServedVhosts {
             self.recorded.remove(name);
         }
 
+        self.detach_relays(directory).await?;
+
         let mut present = Vec::new();
         let mut writes = self.store.batch();
         for name in names.into_iter().filter(|name| is_placed_here(name)) {
@@ -162,6 +167,11 @@ impl ServedVhosts {
             }
             self.served.insert(name);
         }
+        if self.detached_in.is_none() {
+            // The routes of this shard's stored vhosts have only just started.
+            self.detach_relays(directory).await?;
+        }
+        self.detached_in = self.detached_in.max(Some(directory.revision()));
         self.applied = Some(current.clone());
         Ok(())
     }
@@ -172,6 +182,22 @@ impl ServedVhosts {
             let mut changes = directory.records.vhosts.changes_since(applied);
             changes.any(|(name, ..)| directory.vhost(name).is_none())
         })
+    }
+
+    /// Deletes this shard's relays to and from the vhosts that have been deleted since the last update. The first update
+    /// spares a name that is in use again, because its relays may be new.
+    async fn detach_relays(&self, directory: &Directory) -> Result<(), IdentityError> {
+        let deletions = directory.records.settings.deleted_vhosts.iter().flatten();
+        let recent = deletions.filter(|deletion| match self.detached_in {
+            Some(revision) => deletion.revision > revision,
+            None => directory.vhost(&deletion.name).is_none(),
+        });
+        let names: Vec<_> = recent.filter_map(|deletion| Name::new(&deletion.name).ok()).collect();
+        let Some(routes) = self.routes.as_ref().filter(|_| !names.is_empty()) else { return Ok(()) };
+        let failed = |error| {
+            IdentityError::Unavailable(format!("cannot delete the routes of a deleted vhost: {error}"))
+        };
+        routes.detach_vhosts(names).await.map_err(failed)
     }
 
     async fn add(&self, name: &Name) -> Result<(), IdentityError> {

@@ -135,6 +135,9 @@ pub struct Consumer {
     pub tag: Option<String>,
     /// The id of the [`Connection`].
     pub connection: u64,
+    /// When the client connected, in Unix milliseconds.
+    #[serde(default)]
+    pub connected_ms: Option<u64>,
     /// The name that the client gave itself.
     pub connection_name: Option<String>,
     /// The connection's label.
@@ -175,6 +178,7 @@ impl Consumer {
             id: info.consumer.0,
             tag: client.and_then(|client| client.details.consumer_tags.get(&info.consumer.0).cloned()),
             connection: info.connection.0,
+            connected_ms: client.map(|client| client.connected_at_ms),
             connection_name: client.and_then(|client| client.details.name.clone()),
             label: info.label,
             user: info.user.to_string(),

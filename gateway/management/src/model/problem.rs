@@ -30,7 +30,7 @@ pub struct RecentProblem {
     pub detail: Option<String>,
     /// What to do about it.
     pub remedy: String,
-    /// The number of messages or requests.
+    /// The number of messages or requests. The counts of a reason's problems add up to its total.
     pub count: u64,
     /// When the problem first occurred, in Unix milliseconds.
     pub first_ms: u64,

@@ -17,6 +17,9 @@ use super::{Counts, Rates};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Queue {
+    /// Distinguishes the queue from earlier ones of its name. Only the owner of its shard knows it.
+    #[serde(skip)]
+    pub id: u32,
     /// The queue's vhost.
     pub vhost: String,
     /// The queue's name.
@@ -122,6 +125,7 @@ impl Queue {
         let arguments = properties.other_arguments().into_iter();
         let arguments = arguments.map(|(key, value)| (key.to_string(), value.into())).collect();
         Self {
+            id: stats.map_or(0, |stats| stats.id),
             vhost: vhost.to_owned(),
             name: info.name.to_string(),
             node: String::new(),
@@ -269,6 +273,9 @@ impl Binding {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Topic {
+    /// Distinguishes the topic from earlier ones of its name. Only the owner of its shard knows it.
+    #[serde(skip)]
+    pub id: u32,
     /// The topic's vhost.
     pub vhost: String,
     /// The topic's name.
@@ -315,11 +322,14 @@ pub struct Topic {
 impl Topic {
     pub(crate) fn new(stats: &TopicStats, applied: Applied, mut losses: Losses) -> Self {
         let events = stats.events;
-        // Only retention removes the events of a topic.
-        if stats.published > events {
-            losses.discarded.insert(Reason::Retention.as_str().to_owned(), stats.published - events);
+        let trimmed = stats.published.saturating_sub(events + stats.deleted);
+        for (reason, count) in [(Reason::Deleted, stats.deleted), (Reason::Retention, trimmed)] {
+            if count > 0 {
+                losses.discarded.insert(reason.as_str().to_owned(), count);
+            }
         }
         Self {
+            id: stats.id,
             vhost: stats.vhost.to_string(),
             name: stats.name.to_string(),
             node: String::new(),

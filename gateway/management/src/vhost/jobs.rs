@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use framegate_broker::{
-    BrokerError, DlqFilter, JobChange, JobError, JobId, JobReply, JobRequest, JobState, Name, NewJob, Reply,
-    Request,
+    BrokerError, DlqFilter, JobChange, JobError, JobId, JobReply, JobRequest, JobState, Name, NewJob,
+    NewSchedule, Reply, Request, Schedule,
 };
 
 use super::VhostAdmin;
@@ -81,6 +81,29 @@ impl VhostAdmin {
         self.change_jobs(action, queue, JobRequest::Pause(queue.clone(), is_paused)).await
     }
 
+    /// Returns a schedule whose queue the user may read.
+    pub async fn schedule(&self, name: &str) -> Result<Arc<Schedule>, Error> {
+        match self.call_jobs(JobRequest::Schedules(Some(name.into()))).await? {
+            JobReply::Schedules(mut found) => found.pop().ok_or_else(|| self.unknown_schedule(name)),
+            other => Err(Error::unexpected(&Reply::Job(other))),
+        }
+    }
+
+    /// Creates or replaces a schedule. A replaced one keeps its count of runs, and its next run unless its timing changes.
+    pub async fn put_schedule(&self, name: &str, what: NewSchedule) -> Result<Arc<Schedule>, Error> {
+        self.caller.require(Role::Operator)?;
+        let request = JobRequest::Schedule { name: name.into(), what: Box::new(what), at_once: false };
+        let admin = self.clone();
+        match self.logged("set schedule", name, async move { admin.call_jobs(request).await }).await? {
+            JobReply::Schedules(mut stored) if stored.len() == 1 => Ok(stored.remove(0)),
+            other => Err(Error::unexpected(&Reply::Job(other))),
+        }
+    }
+
+    fn unknown_schedule(&self, name: &str) -> Error {
+        Error::not_found(format!("schedule {name:?} does not exist in vhost '{}'", self.name()))
+    }
+
     /// Deletes a schedule. The jobs that it has created remain.
     pub async fn delete_schedule(&self, name: &str) -> Result<(), Error> {
         self.caller.require(Role::Operator)?;
@@ -88,10 +111,7 @@ impl VhostAdmin {
         let schedule = Arc::<str>::from(name);
         let delete = async move {
             match admin.call_jobs(JobRequest::DeleteSchedule(Arc::clone(&schedule))).await? {
-                JobReply::Count(0) => Err(Error::not_found(format!(
-                    "schedule {schedule:?} does not exist in vhost '{}'",
-                    admin.name()
-                ))),
+                JobReply::Count(0) => Err(admin.unknown_schedule(&schedule)),
                 _ => Ok(()),
             }
         };

@@ -1,5 +1,7 @@
 //! Publishes, inspects, takes and moves the messages of a vhost.
 
+use std::collections::HashSet;
+
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::{begin_removal, hold_for_response};
 use framegate_broker::internal::Erased;
@@ -78,6 +80,7 @@ impl VhostAdmin {
             events.push(Browsed {
                 seq: Seq(origin.seq),
                 held: false,
+                hold: None,
                 redelivered: false,
                 envelope,
                 frame,
@@ -191,6 +194,50 @@ impl VhostAdmin {
         .await
     }
 
+    /// Moves up to `count` dead letters, or all of them, each to the queue that was the last to dead-letter it.
+    ///
+    /// A queue that is missing or full does not hold up the others. [`Moved::stopped_by`] has the first such error.
+    pub async fn return_dead_letters(&self, source: &Name, count: Option<u64>) -> Result<Moved, Error> {
+        self.caller.require(Role::Operator)?;
+        let admin = self.clone();
+        let source = source.clone();
+        complete(async move { admin.return_to_origins(&source, count.unwrap_or(u64::MAX)).await }).await
+    }
+
+    async fn return_to_origins(&self, source: &Name, count: u64) -> Result<Moved, Error> {
+        // New dead letters must not keep the search for origins going.
+        let queue = self.queue(source).await?;
+        let mut unexamined = queue.ready + queue.unacked + queue.delayed;
+        let mut served = HashSet::from([source.clone()]);
+        let mut total = Moved::default();
+        let mut after = None;
+        loop {
+            let (page, more) = self.peek(source, after, BROWSE_MESSAGES_MAX).await?;
+            for origin in page.iter().filter_map(origin_of) {
+                if total.count == count || !served.insert(origin.clone()) {
+                    continue;
+                }
+                let wanted = Some(count - total.count);
+                let error = match self.move_messages(source, origin, Some(origin.clone()), wanted).await {
+                    Ok(moved) => {
+                        total.count += moved.count;
+                        moved.stopped_by
+                    }
+                    Err(error) => Some(error.broker().cloned().ok_or(error)?),
+                };
+                total.stopped_by = total.stopped_by.or(error);
+            }
+            after = page.last().map(|message| message.seq);
+            unexamined = unexamined.saturating_sub(page.len() as u64);
+            if !more || unexamined == 0 || total.count == count {
+                break;
+            }
+        }
+        let queue = self.queue(source).await?;
+        total.remaining = queue.ready + queue.parked;
+        Ok(total)
+    }
+
     /// Deletes one message that no consumer holds.
     pub async fn delete_message(&self, queue: &Name, seq: Seq) -> Result<(), Error> {
         self.caller.require(Role::Operator)?;
@@ -233,20 +280,14 @@ impl VhostAdmin {
     pub async fn move_message(&self, queue: &Name, seq: Seq, target: Option<Name>) -> Result<Name, Error> {
         self.caller.require(Role::Operator)?;
         let (mut page, _) = self.peek(queue, seq.0.checked_sub(1).map(Seq), 1).await?;
-        let mut message =
+        let message =
             page.pop().filter(|message| message.seq == seq).ok_or_else(|| unknown_message(queue, seq))?;
-        let death = message.envelope.deaths.first().cloned();
-        let target = target.or_else(|| Some(death.as_ref()?.queue.clone())).ok_or_else(|| {
+        let target = target.or_else(|| origin_of(&message).cloned()).ok_or_else(|| {
             Error::invalid(format!(
                 "message {} of queue '{queue}' is not a dead letter; name a target queue",
                 seq.0
             ))
         })?;
-        // Dead-lettering has replaced the routing key, on which the queue's consumers may depend.
-        if let Some(death) = death.filter(|death| death.queue == target) {
-            message.envelope.exchange = death.exchange;
-            message.envelope.keys = death.keys;
-        }
         let Client { broker, principal, .. } = self.client.clone();
         let object = format!("{} of {queue} to {target}", seq.0);
         let queue = queue.clone();
@@ -272,6 +313,11 @@ impl VhostAdmin {
             other => Err(Error::unexpected(&other)),
         }
     }
+}
+
+/// Returns the queue that was the last to dead-letter a message.
+fn origin_of(message: &Browsed) -> Option<&Name> {
+    message.envelope.deaths.first().map(|death| &death.queue)
 }
 
 fn unknown_message(queue: &Name, seq: Seq) -> Error {

@@ -42,11 +42,11 @@ impl VhostAdmin {
 
     /// Returns the broker's recent problems, the routes, groups, webhooks and consumers that are stuck now, and the
     /// alarms and unreachable standbys of the vhost's shard.
-    pub(crate) async fn problems(&self) -> Result<Vec<RecentProblem>, Error> {
+    pub(crate) async fn problems(&self, since_ms: u64) -> Result<Vec<RecentProblem>, Error> {
         self.caller.require(Role::Monitor)?;
         let principal = &self.client.principal;
         let vhost = self.name();
-        let recorded = self.client.broker.admin().problems(principal, vhost)?;
+        let recorded = self.client.broker.admin().problems(principal, vhost, since_ms)?;
         let mut problems: Vec<_> = recorded.into_iter().map(RecentProblem::new).collect();
 
         let now_ms = now_ms();

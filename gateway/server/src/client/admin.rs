@@ -106,6 +106,13 @@ impl Admin {
         self.send(self.api.post(&full(path)), body)
     }
 
+    /// Like [`Self::post`], and also returns whether the object is new.
+    pub(super) fn create(&self, path: &str, body: &Value) -> Result<(Value, bool), FatalError> {
+        let sent = self.api.post(&full(path)).content_type("application/json").send(body.to_string());
+        let is_new = sent.as_ref().is_ok_and(|response| response.status() == 201);
+        Ok((self.api.read_reply(sent)?, is_new))
+    }
+
     /// Sends a POST request without a body.
     pub(super) fn trigger(&self, path: &str) -> Result<Value, FatalError> {
         self.api.read_reply(self.api.post(&full(path)).send_empty())

@@ -255,8 +255,9 @@ pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, F
     };
     body["name"] = json!(name);
     let admin = Admin::for_vhost(target)?;
-    let response = admin.post(&format!("{kind}s"), &body)?;
-    admin.report(&response, format!("declared {kind} {name:?}"))
+    let (response, is_new) = admin.create(&format!("{kind}s"), &body)?;
+    let note = if is_new { "" } else { ", which existed already" };
+    admin.report(&response, format!("declared {kind} {name:?}{note}"))
 }
 
 pub(super) fn retention(args: &RetentionArgs) -> Result<Exit, FatalError> {

@@ -70,7 +70,7 @@ struct AddArgs {
     /// Interval between runs, such as 10m.
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     every: Option<u64>,
-    /// Delete the schedule after N runs.
+    /// Delete the schedule after it has added N jobs.
     #[arg(long, value_name = "N")]
     max_runs: Option<u32>,
     /// Add a job even if the previous one has not finished.

@@ -19,8 +19,8 @@ const BATCH_MAX: u64 = 1000;
 pub(crate) struct MoveArgs {
     /// Queue to take the messages from.
     source: String,
-    /// Queue that receives them [default with --message or --origin: the queue that dead-lettered the message].
-    #[arg(value_name = "TARGET", required_unless_present_any = ["message", "origin"])]
+    /// Queue that receives them [default: for each dead letter, the queue that it came from].
+    #[arg(value_name = "TARGET")]
     destination: Option<String>,
     /// Move only this message, by the number that `framegate peek` shows.
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["count", "origin"])]
@@ -48,7 +48,7 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
     if let Some(seq) = message {
         return move_one(&admin, source, *seq, destination.as_deref());
     }
-    let destination = destination.as_deref().or(origin.as_deref()).unwrap_or_default();
+    let destination = destination.as_deref().or(origin.as_deref());
     // A fixed total ends the loop even if the messages return to the source as dead letters.
     let queue: Queue = decode(&admin.get(&path(&["queues", source]))?)?;
     let movable = queue.ready + queue.parked;
@@ -58,10 +58,7 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
     let mut moved = 0;
     while moved < total {
         let wanted = (total - moved).min(BATCH_MAX);
-        let mut body = json!({ "target": destination, "count": wanted });
-        if let Some(origin) = origin {
-            body["origin"] = json!(origin);
-        }
+        let body = without_nulls(json!({ "target": destination, "origin": origin, "count": wanted }));
         let response =
             admin.post(&path(&["queues", source, "move"]), &body).map_err(|error| match moved {
                 0 => error,
@@ -75,14 +72,15 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
             let moved = counted(moved, "message");
             return Err(FatalError::failed(format!("stopped after moving {moved}: {}", escape(reason))));
         }
-        // With an origin, a short batch means that the server has examined every message.
-        if batch == 0 || (origin.is_some() && batch < wanted) {
+        // If only dead letters move, a short batch means that the server has examined every message.
+        if batch == 0 || ((origin.is_some() || destination.is_none()) && batch < wanted) {
             break;
         }
         progress.set_position(moved);
     }
     drop(progress);
-    let summary = format!("moved {} from {source:?} to {destination:?}", counted(moved, "message"));
+    let destination = destination.map_or_else(|| "their queues".to_owned(), |queue| format!("{queue:?}"));
+    let summary = format!("moved {} from {source:?} to {destination}", counted(moved, "message"));
     admin.report(&json!({ "moved": moved }), summary)
 }
 

@@ -259,3 +259,44 @@ fn schedules_and_agents_are_listed_without_their_content() {
     admin.delete("/schedules/daily");
     admin.fails("DELETE /schedules/daily", Value::Null, 404, "schedule \"daily\" does not exist");
 }
+
+#[test]
+fn flow_shows_bindings_among_many_deeper_queues() {
+    let gateway = Gateway::start();
+    let admin = gateway.admin();
+    for name in (0..8).map(|index| format!("q{index}")) {
+        admin.post("/queues", json!({"name": name}));
+        admin.post(&format!("/queues/{name}/publish"), json!({"data": "x"}));
+    }
+    admin.post("/queues", json!({"name": "empty"}));
+    admin.post("/bindings", json!({"exchange": "amq.direct", "queue": "empty"}));
+    // After a restart, no publisher is linked to the queues.
+    let gateway = gateway.restart();
+    let admin = gateway.admin();
+    assert_eq!(column(&admin.get("/flow?max=4")["edges"], "to"), json!(["queue:empty"]));
+    for index in 0..8 {
+        admin.post("/bindings", json!({"exchange": "amq.fanout", "queue": format!("q{index}")}));
+    }
+    assert_eq!(column(&admin.get("/flow?max=4")["edges"], "from"), json!(vec!["exchange:amq.fanout"; 3]));
+}
+
+#[test]
+fn a_job_queue_that_may_not_be_read_is_not_reported_as_empty() {
+    let (_gateway, admin, _) = start_secured();
+    admin.post("/job-queues/mail/jobs", json!({"data": 1}));
+    let token = json!({"name": "w", "scopes": ["tag:administrator", "write:queue:mail"]});
+    let writer = admin.clone().token(admin.post("/tokens", token)["token"].as_str().expect("a token"));
+    writer.fails("GET /job-queues/mail", Value::Null, 403, "read permission");
+}
+
+#[test]
+fn a_first_administrator_who_could_not_log_in_is_refused() {
+    let gateway = Gateway::start();
+    let user = json!({"password": "secret", "tags": ["administrator"]});
+    gateway.admin().fails("PUT /users/ops:admin", user.clone(), 409, "must have no colon");
+    gateway.admin().put("/users/ops", user.clone());
+    let admin = gateway.admin().password("ops", "secret");
+    let warnings = admin.put("/users/ops:admin", user)["warnings"].to_string();
+    assert!(warnings.contains("cannot log in over HTTP"), "{warnings}");
+    admin.fails("DELETE /users/ops", Value::Null, 409, "the last administrator");
+}

@@ -89,3 +89,47 @@ fn an_import_accepts_missing_targets_as_rabbitmq_does() {
     assert_eq!(column(&admin.get("/queues")["queues"], "name"), json!(["a", "b"]));
     assert_eq!(column(&admin.get("/policies")["policies"], "name"), json!(["cap"]));
 }
+
+#[test]
+fn every_way_back_restores_the_exchange_and_key_of_a_dead_letter() {
+    let gateway = Gateway::start();
+    let admin = gateway.admin();
+    admin.post("/exchanges", json!({"name": "shop", "kind": "direct"}));
+    let origins = ["gone", "paid", "sent"];
+    let fail = |name: &str| {
+        admin.post(&format!("/queues/{name}/get"), json!({"count": 9, "outcome": "reject"}));
+    };
+    for name in origins {
+        admin.post("/queues", queue(name, "", "dead"));
+        admin.post("/bindings", json!({"exchange": "shop", "queue": name, "key": format!("order.{name}")}));
+    }
+    for name in origins.repeat(2) {
+        admin.post("/exchanges/shop/publish", json!({"key": format!("order.{name}"), "data": "x"}));
+        fail(name);
+    }
+    admin.post("/queues/dead/publish", json!({"data": "no dead letter"}));
+    admin.delete("/queues/gone");
+    let expect_back = |name: &str, count: usize| {
+        let messages = admin.get(&format!("/queues/{name}/messages"))["messages"].take();
+        assert_eq!(column(&messages, "exchange"), json!(vec!["shop"; count]), "{name}");
+        assert_eq!(column(&messages, "keys"), json!(vec![[format!("order.{name}")]; count]), "{name}");
+        fail(name);
+    };
+
+    let seq = admin.get("/queues/dead/messages")["messages"][1]["seq"].take();
+    admin.post(&format!("/queues/dead/messages/{seq}/move"), json!({}));
+    expect_back("paid", 1);
+    assert_eq!(admin.post("/queues/dead/move", json!({"origin": "paid"}))["moved"], 2);
+    expect_back("paid", 2);
+
+    // The missing queue does not hold up the others.
+    let moved = admin.post("/queues/dead/move", json!({}));
+    assert_eq!([&moved["moved"], &moved["remaining"]], [4, 3]);
+    assert!(
+        moved["stopped_by"].as_str().is_some_and(|error| error.contains("'gone' does not exist")),
+        "{moved}"
+    );
+    expect_back("paid", 2);
+    expect_back("sent", 2);
+    assert_eq!(admin.post("/queues/dead/move", json!({"count": 3}))["moved"], 3);
+}

@@ -83,6 +83,9 @@ fn published_message_is_routed_by_its_headers_and_reaches_a_client() {
         (json!({"data": "", "headers": {"n".repeat(300): "x"}}), "invalid message"),
         (json!({"data": "", "headers": {"a": [1]}}), "invalid header \"a\""),
         (json!({"data": "", "headers": {"": "x"}}), "the name is empty"),
+        (json!({"data": "", "headers": {"a;b": 1}}), "the name has a semicolon"),
+        (json!({"data": "", "headers": [1]}), "invalid headers: expected an object, but got an array"),
+        (json!({"data": "", "ttl_ms": -1}), "invalid ttl_ms: expected an integer from 0 to"),
     ] {
         admin.fails("POST /queues/q/publish", message, 400, detail);
     }
@@ -158,4 +161,34 @@ fn a_parent_does_not_quote_its_childs_error_across_a_move() {
         assert!(failed.contains(&format!("Child job c failed: {quoted}")), "{source} to {target}: {failed}");
         assert_eq!(failed.contains("secret"), quoted == "secret", "{source} to {target}: {failed}");
     }
+}
+
+#[test]
+fn number_and_boolean_headers_keep_their_types() {
+    let gateway = Gateway::start();
+    let admin = gateway.admin();
+    let headers =
+        json!({"tier": 1, "gold": true, "share": 0.5, "id64": 9_007_199_254_740_993_u64, "text": "1"});
+    admin.post("/queues", json!({"name": "q"}));
+    admin.post("/bindings", json!({"exchange": "amq.headers", "queue": "q", "arguments": headers}));
+    let message = json!({"data": "x", "headers": headers});
+    assert_eq!(admin.post("/exchanges/amq.headers/explain", message.clone())["outcome"], "delivered");
+    assert_eq!(admin.post("/exchanges/amq.headers/publish", message)["queues"], 1);
+    assert_eq!(admin.get("/queues/q/messages")["messages"][0]["headers"], headers);
+    let (_, content) = Amqp::connect(&gateway.address("amqp")).get("q").expect("a message");
+    assert!(content.properties.windows(6).any(|bytes| bytes == b"goldt\x01"));
+
+    let delayed =
+        json!({"name": "later", "kind": "x-delayed-message", "arguments": {"x-delayed-type": "fanout"}});
+    admin.post("/exchanges", delayed);
+    admin.post("/queues", json!({"name": "due"}));
+    admin.post("/bindings", json!({"exchange": "later", "queue": "due"}));
+    for (data, delay_ms) in [("late", 3_600_000), ("soon", 1)] {
+        admin.post("/exchanges/later/publish", json!({"data": data, "headers": {"x-delay": delay_ms}}));
+    }
+    admin.wait_for_ready("due", 1);
+    assert_eq!(
+        admin.post("/queues/due/get", json!({"count": 2, "outcome": "ack"}))["messages"][0]["data"],
+        "soon"
+    );
 }

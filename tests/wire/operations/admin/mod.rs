@@ -11,6 +11,8 @@ mod lists;
 mod manual;
 mod messages;
 mod openapi;
+mod preconditions;
+mod schedules;
 mod schemas;
 mod sessions;
 mod settings;

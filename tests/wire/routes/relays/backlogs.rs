@@ -6,7 +6,7 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::failures::start_on_reserved_port;
-use super::{add, connect, numbered, publish, url, wait_for, wait_for_error};
+use super::{add, connect, numbered, publish, url, wait_for};
 
 fn wait_for_routes(gateway: &Gateway, count: usize) {
     wait_until("the old route to end", || {
@@ -158,9 +158,22 @@ fn a_relay_whose_source_has_no_queue_is_deleted_at_once() {
     gateway.admin().put("/vhosts/shop", json!({}));
     add(&gateway, json!({"from": "topic:t", "from_vhost": "shop", "to": "queue:to"}));
     gateway.admin().delete("/vhosts/shop");
-    wait_for_error(&gateway, "source:");
-    gateway.admin().delete("/routes/r");
     assert_eq!(gateway.admin().get("/routes")["routes"], json!([]));
+}
+
+#[test]
+fn a_new_vhost_inherits_no_relay_of_a_deleted_one() {
+    let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
+    let admin = gateway.admin();
+    for vhost in ["shop", "mall", "kept"] {
+        admin.put(&format!("/vhosts/{vhost}"), json!({}));
+        admin.post("/routes", json!({"name": vhost, "from": "topic:t", "to": "queue:to", "to_vhost": vhost}));
+    }
+    for vhost in ["/vhosts/shop", "/vhosts/mall"] {
+        admin.delete(vhost);
+        admin.put(vhost, json!({}));
+    }
+    assert_eq!(harness::client::column(&admin.get("/routes")["routes"], "name"), json!(["kept"]));
 }
 
 #[test]

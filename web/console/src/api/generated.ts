@@ -132,6 +132,8 @@ export type Consumer = {
   tag: string | null;
   /** The id of the `Connection`. */
   connection: number;
+  /** When the client connected, in Unix milliseconds. */
+  connected_ms: number | null;
   /** The name that the client gave itself. */
   connection_name: string | null;
   /** The connection's label. */
@@ -600,8 +602,10 @@ export type Listeners = {
 export type Message = {
   /** The position in the queue, or the offset in the topic. */
   seq: number;
-  /** Whether the message is leased or delayed. */
+  /** Whether the message is leased, delayed or parked. */
   held: boolean;
+  /** Why the message is held: `unacked`, `delayed` or `parked`. */
+  hold: string | null;
   redelivered: boolean;
   attempts: number;
   exchange: string;
@@ -622,6 +626,8 @@ export type Message = {
   data: string | null;
   /** The payload, if it is not UTF-8. */
   data_base64: string | null;
+  /** After a search, the text around the match. */
+  excerpt?: string;
 };
 
 export type Moved = {
@@ -897,7 +903,7 @@ export type RecentProblem = {
   detail: string | null;
   /** What to do about it. */
   remedy: string;
-  /** The number of messages or requests. */
+  /** The number of messages or requests. The counts of a reason's problems add up to its total. */
   count: number;
   /** When the problem first occurred, in Unix milliseconds. */
   first_ms: number;
@@ -985,8 +991,35 @@ export type Schedule = {
   timezone: string | null;
   /** The time of the next run, in Unix milliseconds. */
   next_ms: number;
+  /** The number of runs that have added a job. */
   runs: number;
   runs_max: number | null;
+  /** Whether a run adds a job even if the previous one has not finished. */
+  overlap: boolean;
+  /** Whether the runs that were due while the server was down add one job. */
+  catch_up: boolean;
+};
+
+/** A schedule with the job that it adds. */
+export type ScheduleDetails = {
+  name: string;
+  queue: string;
+  pattern: string | null;
+  every_ms: number | null;
+  timezone: string | null;
+  /** The time of the next run, in Unix milliseconds. */
+  next_ms: number;
+  /** The number of runs that have added a job. */
+  runs: number;
+  runs_max: number | null;
+  /** Whether a run adds a job even if the previous one has not finished. */
+  overlap: boolean;
+  /** Whether the runs that were due while the server was down add one job. */
+  catch_up: boolean;
+  job_name: string | null;
+  data: JobData;
+  priority: number;
+  attempts_max: number;
 };
 
 export type Schema = {

@@ -54,6 +54,9 @@ pub(super) static DOCUMENT: LazyLock<Document> = LazyLock::new(|| {
         if WITH_WARNINGS.contains(&name.as_str()) {
             schema["properties"]["warnings"] = list(text());
         }
+        if ["Jobs", "RetainedPage", "SessionPage"].contains(&name.as_str()) {
+            schema["properties"]["etags"] = etags();
+        }
         document = document.schemas([(&name, schema)]);
     }
     operations::add(&mut document);
@@ -80,6 +83,10 @@ fn properties(members: Members<'_>) -> Map<String, Value> {
 fn record(members: Members<'_>) -> Value {
     let properties = properties(members);
     json!({"type": "object", "required": properties.keys().collect::<Vec<_>>(), "properties": properties})
+}
+
+fn etags() -> Value {
+    json!({"type": "object", "additionalProperties": text()})
 }
 
 fn boolean() -> Value {

@@ -1,9 +1,9 @@
 //! The table of the admin API's operations.
 
-use framegate_adaptor_api::openapi::{Document, Operation, list, schema, text};
+use framegate_adaptor_api::openapi::{Document, Operation, list, one_of, schema, text};
 use serde_json::Value;
 
-use super::{boolean, count, record};
+use super::{boolean, count, etags, record};
 
 const JSON: &str = "application/json";
 
@@ -40,7 +40,7 @@ const OPERATIONS: &[Row] = {
 
     ("GET /queues", "listQueues", "List the queues",
         "vhost all_vhosts name nonempty unused", "", Page("queues", "Queue")),
-    ("POST /queues", "declareQueue", "Declare a queue", "vhost", "NewQueue", Created("Queue")),
+    ("POST /queues", "declareQueue", "Declare a queue", "vhost", "NewQueue", Stored("Queue")),
     ("GET /queues/{name}", "getQueue", "Show a queue", "vhost", "", Ok("Queue")),
     ("DELETE /queues/{name}", "deleteQueue", "Delete a queue", "vhost if_unused if_empty", "", Ok("Removed")),
     ("POST /queues/{name}/purge", "purgeQueue", "Delete the ready messages", "vhost", "", Ok("Removed")),
@@ -63,7 +63,7 @@ const OPERATIONS: &[Row] = {
     ("GET /exchanges", "listExchanges", "List the exchanges",
         "vhost all_vhosts name kind", "", Page("exchanges", "Exchange")),
     ("POST /exchanges", "declareExchange", "Declare an exchange",
-        "vhost", "NewExchange", Created("Exchange")),
+        "vhost", "NewExchange", Stored("Exchange")),
     ("GET /exchanges/{name}", "getExchange", "Show an exchange", "vhost", "", Ok("Exchange")),
     ("DELETE /exchanges/{name}", "deleteExchange", "Delete an exchange",
         "vhost if_unused", "", Ok("Removed")),
@@ -78,7 +78,7 @@ const OPERATIONS: &[Row] = {
 
     ("GET /topics", "listTopics", "List the topics",
         "vhost all_vhosts name nonempty unused", "", Page("topics", "Topic")),
-    ("POST /topics", "declareTopic", "Declare a topic", "vhost", "NewTopic", Created("Topic")),
+    ("POST /topics", "declareTopic", "Declare a topic", "vhost", "NewTopic", Stored("Topic")),
     ("DELETE /topics", "eraseMatchingTopics", "Erase and delete the topics that match a pattern",
         "vhost pattern", "", Ok("Erased")),
     ("GET /topics/{name}", "getTopic", "Show a topic and its groups", "vhost", "", Ok("TopicWithGroups")),
@@ -95,7 +95,7 @@ const OPERATIONS: &[Row] = {
     ("POST /topics/{name}/explain", "explainTopicPublish", "Show what a publish to a topic would meet",
         "vhost user client_id", "NewMessage", Ok("Explanation")),
     ("GET /retained", "listRetained", "List the retained messages by topic",
-        "vhost topic after max data_max", "", Ok("RetainedPage")),
+        "vhost topic after max data_max etags", "", Ok("RetainedPage")),
     ("POST /retained", "setRetained", "Publish a retained message to the topic in `key`",
         "vhost", "NewMessage", Ok("Published")),
     ("DELETE /retained", "clearRetained", "Clear a retained message", "vhost topic", "", Ok("Empty")),
@@ -117,14 +117,14 @@ const OPERATIONS: &[Row] = {
         "Remove all dead letters of a group", "vhost", "", Ok("Removed")),
 
     ("GET /routes", "listRoutes", "List the routes", "vhost", "", Page("routes", "Route")),
-    ("POST /routes", "addRoute", "Add a route", "vhost", "NewRoute", Created("Route")),
+    ("POST /routes", "addRoute", "Add a route", "vhost", "NewRoute", Stored("Route")),
     ("GET /routes/{name}", "getRoute", "Show a route", "vhost", "", Ok("Route")),
     ("DELETE /routes/{name}", "deleteRoute", "Delete a route", "vhost force", "", Ok("Empty")),
 
     ("GET /job-queues", "listJobQueues", "List the job queues", "vhost", "", Page("queues", "JobQueue")),
     ("GET /job-queues/{name}", "getJobQueue", "Show a job queue", "vhost", "", Ok("JobQueue")),
     ("GET /job-queues/{name}/jobs", "listJobs", "List a queue's jobs, newest first",
-        "vhost state offset max search", "", Ok("Jobs")),
+        "vhost state offset max search etags", "", Ok("Jobs")),
     ("POST /job-queues/{name}/jobs", "addJob", "Add a job", "vhost", "NewJob", Created("JobState")),
     ("POST /job-queues/{name}/pause", "pauseJobQueue", "Pause a job queue", "vhost", "", Ok("Paused")),
     ("POST /job-queues/{name}/resume", "resumeJobQueue", "Resume a job queue", "vhost", "", Ok("Paused")),
@@ -135,6 +135,9 @@ const OPERATIONS: &[Row] = {
     ("POST /jobs/{id}/promote", "promoteJob", "Make a delayed job ready", "vhost", "", Ok("JobState")),
     ("GET /schedules", "listSchedules", "List the job schedules",
         "vhost queue", "", Page("schedules", "Schedule")),
+    ("GET /schedules/{name}", "getSchedule", "Show a job schedule with its job", "vhost", "", Ok("ScheduleDetails")),
+    ("PUT /schedules/{name}", "setSchedule", "Create or change a job schedule",
+        "vhost", "NewSchedule", Stored("Schedule")),
     ("DELETE /schedules/{name}", "deleteSchedule", "Delete a job schedule", "vhost", "", Ok("Empty")),
 
     ("GET /webhooks", "listWebhooks", "List the webhooks", "vhost id", "", Page("webhooks", "Webhook")),
@@ -143,13 +146,13 @@ const OPERATIONS: &[Row] = {
         "vhost agent", "", Page("tasks", "AgentTask")),
 
     ("GET /connections", "listConnections", "List the connections",
-        "vhost all_vhosts topic clients_only", "", Page("connections", "Connection")),
+        "vhost all_vhosts topic clients_only etags", "", Page("connections", "Connection")),
     ("GET /connections/{id}", "getConnection", "Show a connection", "vhost", "", Ok("Connection")),
     ("DELETE /connections/{id}", "closeConnection", "Close a connection", "vhost reason", "", Ok("Empty")),
     ("GET /consumers", "listConsumers", "List the consumers",
-        "vhost all_vhosts queue topic group connection", "", Page("consumers", "Consumer")),
+        "vhost all_vhosts queue topic group connection etags", "", Page("consumers", "Consumer")),
 
-    ("GET /sessions", "listSessions", "List the sessions", "vhost search offset max", "", Ok("SessionPage")),
+    ("GET /sessions", "listSessions", "List the sessions", "vhost search offset max etags", "", Ok("SessionPage")),
     ("DELETE /sessions", "deleteSession", "Delete a session", "vhost protocol id", "", Ok("Empty")),
     ("GET /sessions/totals", "getSessionTotals", "Count sessions and retained messages",
         "vhost", "", Ok("SessionTotals")),
@@ -191,12 +194,12 @@ const OPERATIONS: &[Row] = {
         "vhost", "NewTopicPermission", Stored("TopicPermission")),
     ("DELETE /users/{name}/topic-permissions/{exchange}", "deleteTopicPermissions", "Allow all routing keys",
         "vhost", "", Ok("Empty")),
-    ("GET /tokens", "listTokens", "List the tokens (administrators only)", "", "", Page("tokens", "Token")),
+    ("GET /tokens", "listTokens", "List the tokens (administrators only)", "etags", "", Page("tokens", "Token")),
     ("POST /tokens", "createToken", "Create a token", "vhost", "NewToken", Created("TokenWithSecret")),
     ("POST /tokens/{name}/rotate", "rotateToken", "Replace a token's secret",
         "", "TokenRotation", Ok("TokenWithSecret")),
     ("DELETE /tokens/{name}", "deleteToken", "Delete a token", "purge", "", Ok("Empty")),
-    ("GET /vhosts", "listVhosts", "List the vhosts", "", "", Page("vhosts", "Vhost")),
+    ("GET /vhosts", "listVhosts", "List the vhosts", "etags", "", Page("vhosts", "Vhost")),
     ("GET /vhosts/{name}", "getVhost", "Show a vhost", "", "", Ok("Vhost")),
     ("PUT /vhosts/{name}", "setVhost", "Create or update a vhost", "", "NewVhost", Stored("Vhost")),
     ("DELETE /vhosts/{name}", "deleteVhost", "Delete a vhost and all of its data", "", "", Ok("Empty")),
@@ -216,9 +219,10 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
         "topic" if path == "/connections" => ("Only the subscribers of this topic.", text()),
         "topic" if path == "/retained" => ("The topic. A list also takes a pattern.", text()),
         "after" if path == "/retained" => ("The last topic of the previous page.", text()),
-        "search" if path.ends_with("/messages") => {
-            ("Only messages whose payload, key, attributes or headers contain this text.", text())
-        }
+        "search" if path.ends_with("/messages") => (
+            "Only messages whose payload, key, attributes or headers contain this text, or the message `#NUMBER`.",
+            text(),
+        ),
         "search" if path.ends_with("/jobs") => {
             ("Only jobs whose id, name, error or data contain this text.", text())
         }
@@ -229,8 +233,9 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
             ("Publish as an MQTT client with this client id.", text())
         }
         "since_ms" if path == "/problems" => {
-            ("Only problems that have occurred since this Unix time.", count())
+            ("Lists and counts only what has occurred since this Unix time.", count())
         }
+        "etags" => ("Add `etags`, which has the entity tag of each row's object under its URL.", boolean()),
         "clients_only" => ("Leave out the server's own connections, such as those of routes.", boolean()),
         "vhost" => ("The vhost. The default is that of the listener.", text()),
         "all_vhosts" => ("Cover every vhost that the user may enter.", boolean()),
@@ -261,13 +266,13 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
 pub(super) fn add(document: &mut Document) {
     for row in OPERATIONS {
         let (method, path) = row.0.split_once(' ').unwrap_or_default();
-        document.add(method, &format!("/admin/v1{path}"), operation(path, *row));
+        document.add(method, &format!("/admin/v1{path}"), operation(method, path, *row));
     }
     let this = Operation::new("getOpenApi", "Show this document").unauthenticated();
     document.add("GET", "/admin/v1/openapi.json", this.response(200, "Success", [(JSON, schema("Object"))]));
 }
 
-fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Operation {
+fn operation(method: &str, path: &str, (_, id, summary, parameters, body, returns): Row) -> Operation {
     let mut operation = Operation::new(id, summary);
     for name in path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}')) {
         operation = operation.path(name, "Percent-encoded, including any slash.", text());
@@ -280,6 +285,15 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
                 || (id, name) == ("clearRetained", "topic");
         let add = if is_required { Operation::required_query } else { Operation::query };
         operation = add(operation, name, description, schema);
+    }
+    let has_subject =
+        path.contains('{') && !path.starts_with("/shards") || matches!(id, "deleteSession" | "clearRetained");
+    if method != "GET" && has_subject {
+        operation =
+            operation.header("If-Match", "Fail with 412 unless the object has this entity tag.", text());
+    }
+    if matches!(returns, Returns::Stored(_)) || id == "createToken" {
+        operation = operation.header("If-None-Match", "Fail with 412 if the object exists.", one_of(&["*"]));
     }
     if !body.is_empty() {
         operation =
@@ -294,6 +308,9 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
             if member == "topics" {
                 page["properties"]["partial"] = boolean();
             }
+            if parameters.ends_with("etags") {
+                page["properties"]["etags"] = etags();
+            }
             (&[200], page)
         }
     };
@@ -301,5 +318,5 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
         let description = if status == 201 { "Created" } else { "Success" };
         operation = operation.response(status, description, [(JSON, schema.clone())]);
     }
-    operation.error_responses("Problem", &[400, 401, 403, 404, 408, 409, 413, 429, 501, 503, 504])
+    operation.error_responses("Problem", &[400, 401, 403, 404, 408, 409, 412, 413, 429, 501, 503, 504])
 }

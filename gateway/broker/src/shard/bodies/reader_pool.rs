@@ -65,14 +65,15 @@ pub(crate) struct BrowseItem {
     pub(crate) origin: Origin,
     /// Whether the message is not ready for delivery, for example because a consumer has leased it.
     pub(crate) held: bool,
+    pub(crate) hold: Option<&'static str>,
     pub(crate) redelivered: bool,
 }
 
 impl BrowseItem {
     /// Returns the complete message if its frame is in memory.
     pub(crate) fn into_browsed(self) -> Option<Browsed> {
-        let Self { frame, envelope, origin, held, redelivered } = self;
-        Some(Browsed { seq: Seq(origin.seq), held, redelivered, envelope, frame: frame.ok()?, origin })
+        let Self { frame, envelope, origin, held, hold, redelivered } = self;
+        Some(Browsed { seq: Seq(origin.seq), held, hold, redelivered, envelope, frame: frame.ok()?, origin })
     }
 }
 

@@ -47,8 +47,15 @@ fn select_page(shard: &Shard, to: AnswerTo, id: QueueId, request: &Browse) -> (V
         if items.len() == max || (bytes > bytes_max && !items.is_empty()) {
             return (items, true);
         }
+        let held = !queue.ready().is_ready(seq, state.delivery_attrs(Seq(seq)));
+        let hold = held.then(|| match queue.parked(Seq(seq)).next() {
+            Some(parked) if parked.0 == seq => "parked",
+            _ if queue.ready().is_delayed(seq) => "delayed",
+            _ => "unacked",
+        });
         items.extend(select(shard, to, id, Seq(seq)).map(|item| BrowseItem {
-            held: !queue.ready().is_ready(seq, state.delivery_attrs(Seq(seq))),
+            held,
+            hold,
             redelivered: queue.was_delivered(seq) || slot.was_released() || item.envelope.attempts > 0,
             ..item
         }));
@@ -72,7 +79,7 @@ pub(super) fn read_parked(shard: &mut Shard, to: AnswerTo, id: QueueId, first: S
     read(shard, to, items, false, None);
 }
 
-/// Builds the `BrowseItem` for one message, with `held` and `redelivered` unset, if `to` may see it.
+/// Builds the `BrowseItem` for one message, with its flags unset, if `to` may see it.
 pub(super) fn select(shard: &Shard, to: AnswerTo, queue: QueueId, seq: Seq) -> Option<BrowseItem> {
     let state = shard.log.queue(queue).filter(|state| !reply_copy::is_hidden(shard, to, state, seq))?;
     let frame = match shard.bodies.frame(queue, seq.0) {
@@ -86,6 +93,7 @@ pub(super) fn select(shard: &Shard, to: AnswerTo, queue: QueueId, seq: Seq) -> O
         envelope,
         origin: dispatch::origin(state, seq.0),
         held: false,
+        hold: None,
         redelivered: false,
     })
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use smallvec::smallvec;
 
 use self::originals::Originals;
-use super::{Shard, external, group, lifecycle, presence, problems, publish, reply, session, topic};
+use super::{Shard, external, group, lifecycle, presence, publish, reply, session, topic};
 use crate::AMQ_TOPIC;
 use crate::record::SeqSet;
 use crate::shard::bodies::DeferredRead;
@@ -146,7 +146,6 @@ fn try_remove(shard: &mut Shard, removal: &PendingRemoval) -> Result<Attempt, Br
     let earlier_marks = shard.log.logged().to_erase.clone();
     shard.compactor.log_erasure(earlier_marks, &mut shard.log, &mut shard.ctx);
     if count > 0 {
-        problems::on_events_removed(shard, vhost, name, count);
         let store = shard.log.store();
         if store.caps().durable && !store.can_erase() {
             tracing::info!(storage = store.name(), "the storage cannot erase removed events from its files");

@@ -68,15 +68,42 @@ pub(super) fn on_discarded(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason
     let is_logged = matches!(reason, Reason::NoRoute | Reason::TargetFull | Reason::DeadLetterCycle)
         && shard.ctx.should_warn(reason.as_str());
     let Some(state) = shard.log.queue(id) else { return };
-    let stored = seqs.iter().filter(|seq| state.slots.get(seq.0).is_some());
-    let Some((last, count)) = stored.zip(1..).last() else { return };
-    let Some(envelope) = state.envelope(last) else { return };
-    let vhost = &state.vhost;
+    let mut stored = seqs.iter().filter(|seq| state.slots.get(seq.0).is_some());
+    if !reason.is_recorded() {
+        // A purge is only counted, so its keys do not matter.
+        if let Some((last, count)) = stored.zip(1..).last() {
+            record_discard(shard, state, last, count, reason);
+        }
+        return;
+    }
+    let address = |seq| state.envelope(seq).map(|envelope| (envelope.exchange, envelope.keys));
+    let Some(mut last) = stored.next() else { return };
+    let mut shared = address(last);
+    let mut count = 1;
+    for seq in stored {
+        let next = address(seq);
+        if next != shared {
+            record_discard(shard, state, last, std::mem::take(&mut count), reason);
+            shared = next;
+        }
+        last = seq;
+        count += 1;
+    }
+    record_discard(shard, state, last, count, reason);
     if is_logged {
+        let vhost = &state.vhost;
         let queue = &state.spec.name;
         let reason = reason.as_str();
+        let count = seqs.len();
         tracing::warn!(?vhost, ?queue, reason, count, "discarding messages that no target accepted");
     }
+}
+
+/// Records the loss of `count` messages that have the exchange and key of the message `last`.
+fn record_discard(shard: &Shard, state: &QueueState, last: Seq, count: u64, reason: Reason) {
+    let Some(envelope) = state.envelope(last) else { return };
+    let id = state.id;
+    let vhost = &state.vhost;
     let (place, destination) = match state.role {
         QueueRole::Delayed => (Place::Exchange, envelope.exchange.clone()),
         _ => locate(state),
@@ -100,11 +127,6 @@ pub(super) fn on_auto_deleted(shard: &Shard, state: &QueueState) {
         let incident = Incident::new(&state.vhost, Reason::QueueAutoDeleted, Place::Queue, &state.spec.name);
         record(shard, &Incident { count: state.count, ..incident });
     }
-}
-
-/// Records that a client has removed events from a topic.
-pub(super) fn on_events_removed(shard: &Shard, vhost: &Name, topic: &Name, count: u64) {
-    record(shard, &Incident { count, ..Incident::new(vhost, Reason::Deleted, Place::Topic, topic) });
 }
 
 /// Records that a session has missed a message, because its queue is full.

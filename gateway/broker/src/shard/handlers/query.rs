@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use super::{Shard, arguments, exchange, group, not_found, statistics, topic};
 use crate::limits::TOPICS_LISTED_MAX;
 use crate::shard::command::Peer;
-use crate::shard::consumer::Consumers;
 use crate::shard::queue::Queue;
 use crate::shared::ObjectKind;
 use crate::state::TopicState;
@@ -14,6 +13,7 @@ use crate::types::arguments::stream_arguments;
 use crate::types::definition::ExchangeSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, Offset, QueueId};
+use crate::types::internal::QueueRole;
 use crate::types::name::Name;
 use crate::types::request::{ConnectionInfo, ExchangeInfo, Query, QueueInfo, Reply, Stats, TopicInfo};
 
@@ -47,11 +47,8 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         // History needs disk reads, so `topic::read_history` handles it.
         Query::History(_) => return Err(BrokerError::NotSupported { what: "a synchronous history query" }),
         Query::Connections => {
-            let mut connections: Vec<_> = shard
-                .outboxes
-                .peers()
-                .map(|(id, peer)| connection_info(&shard.consumers, id, peer))
-                .collect();
+            let mut connections: Vec<_> =
+                shard.outboxes.peers().map(|(id, peer)| connection_info(shard, id, peer)).collect();
             connections.sort_by_key(|connection| connection.id);
             Reply::Connections(connections)
         }
@@ -152,14 +149,20 @@ fn topic_details(shard: &Shard, topic: &TopicState) -> TopicInfo {
     TopicInfo { arguments: stream_arguments(&topic.spec, declared.as_deref()), ..topic_info(shard, topic) }
 }
 
-fn connection_info(consumers: &Consumers, id: ConnectionId, peer: &Peer) -> ConnectionInfo {
+fn connection_info(shard: &Shard, id: ConnectionId, peer: &Peer) -> ConnectionInfo {
+    let consumers = &shard.consumers;
     let keys = consumers.keys(id);
+    // The reader of a session's queue is listed as that session's subscriptions.
+    let is_listed = |key| {
+        let queue = consumers.queue_of(key).and_then(|id| shard.log.queue(id));
+        consumers.is_active(key) && queue.is_none_or(|queue| queue.role != QueueRole::Session)
+    };
     ConnectionInfo {
         id,
         label: peer.label.clone(),
         user: peer.user.clone(),
         vhost: peer.vhost.clone(),
-        consumers: keys.iter().map(|key| u32::from(consumers.is_active(*key))).sum(),
+        consumers: keys.iter().map(|key| u32::from(is_listed(*key))).sum(),
         unacked: keys.iter().map(|key| consumers.lease_count(*key) as u64).sum(),
     }
 }

@@ -17,7 +17,7 @@ use crate::metrics::Metrics;
 use crate::record::{Body, SeqSet};
 use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
-use crate::shard::queue::death_history::{record_move, unmark_reply_copy};
+use crate::shard::queue::death_history::{record_move, restore_address, unmark_reply_copy};
 use crate::state::TopicState;
 use crate::topology::Targets;
 use crate::types::arguments::DeclarationRules;
@@ -289,6 +289,7 @@ fn forward(
     let seq = Seq(origin.seq);
     let vhost = &origin.vhost;
     if action == RouteAction::Move {
+        restore_address(&mut envelope, target.name());
         record_move(&mut envelope, shard.ctx.now.wall_ms);
     }
     let mut envelope = Envelope {

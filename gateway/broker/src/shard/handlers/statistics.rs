@@ -152,6 +152,7 @@ fn queue_stats(shard: &Shard, state: &QueueState) -> Option<QueueStats> {
     let unacked = queue.leased();
     let oldest_ms = if ready + unacked > 0 { oldest_due_ms(state, queue) } else { None };
     Some(QueueStats {
+        id: state.id.0,
         vhost: state.vhost.clone(),
         name: state.spec.name.clone(),
         is_job_queue: state.spec.properties.is_job_queue,
@@ -196,6 +197,7 @@ fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
     let next = topic.entries.next();
     let limits = &shard.ctx.shared.limits;
     TopicStats {
+        id: topic.id.0,
         vhost: topic.vhost.clone(),
         name: topic.spec.name.clone(),
         first: Offset(first),
@@ -206,6 +208,7 @@ fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
         oldest_age_ms: event_age_ms(shard, topic, first),
         idle_ms: topic.newest().map(|(_, entry)| age_ms(shard, entry.time_ms)),
         published: topic.appended(),
+        deleted: topic.deleted,
         age_ms_max: topic.age_ms_max(limits),
         bytes_max: topic.bytes_max(limits),
     }

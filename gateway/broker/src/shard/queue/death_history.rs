@@ -70,6 +70,15 @@ fn entry_to_evict(deaths: &[Death]) -> usize {
     candidates.max().map_or(DEATHS_MAX, |(_, index)| index)
 }
 
+/// Restores the exchange and keys of a dead letter that returns to its queue, whose consumers may depend on them.
+pub(crate) fn restore_address(envelope: &mut Envelope, target: &Name) {
+    let death = envelope.deaths.iter().find(|death| !death.is_move_marker());
+    if let Some(death) = death.filter(|death| death.queue == *target) {
+        envelope.exchange = death.exchange.clone();
+        envelope.keys = death.keys.clone();
+    }
+}
+
 /// Records an operator's move, after which the message may return to the queues that dead-lettered it.
 pub(crate) fn record_move(envelope: &mut Envelope, now_ms: u64) {
     let last = envelope.deaths.first().filter(|death| death.reply_topic().is_none());

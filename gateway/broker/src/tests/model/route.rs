@@ -17,9 +17,13 @@ pub(crate) fn publisher_expiry_ms(envelope: &Envelope) -> u64 {
 }
 
 /// Notes a move in the dead-letter history, as a rejection by a queue without a name. It ends a cycle.
-fn note_move(envelope: &mut Envelope) {
+fn note_move(envelope: &mut Envelope, target: &Name) {
     *envelope = without_moves(envelope);
     if let Some(last) = envelope.deaths.first().cloned() {
+        if last.queue == *target {
+            envelope.exchange = last.exchange.clone();
+            envelope.keys = last.keys.clone();
+        }
         envelope.deaths.insert(0, Death { queue: Name::default(), reason: DeathReason::Rejected, ..last });
     }
 }
@@ -213,7 +217,7 @@ impl Model {
         }
         let mut envelope = Envelope { time_ms: self.now.wall_ms, ..self.outgoing_envelope(source, message) };
         envelope.expires_at_ms = publisher_expiry_ms(&envelope);
-        note_move(&mut envelope);
+        note_move(&mut envelope, target);
         self.record_coverage("moved");
         let is_logged = message.stored || self.state.queues[target].stores(&envelope);
         self.enqueue(target, envelope, &message.frame);

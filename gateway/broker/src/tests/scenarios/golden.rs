@@ -39,6 +39,7 @@ const JOURNALS: &[Golden] = &[
     ("journal-2-removed", golden_script::format_2_removed),
     ("journal-2-annotated", golden_script::format_2_annotated),
     ("journal-2-ordered", golden_script::format_2_ordered),
+    ("journal-2-deleted", golden_script::format_2_deleted),
 ];
 
 fn golden_dir(journal: &str) -> PathBuf {

@@ -487,3 +487,11 @@ pub(super) fn format_2_ordered(script: &mut Script) {
     script.group(topic, GroupSpec { distribution: Distribution::Ordered, ..spec }, 0);
     script.end_block();
 }
+
+/// Adds the optional `DeletedEvents` record, which release 0.1.4 skips.
+pub(super) fn format_2_deleted(script: &mut Script) {
+    format_2_ordered(script);
+    let topic = script.topic("cleared");
+    script.log(Record::DeletedEvents { topic, count: 3 });
+    script.end_block();
+}

@@ -180,7 +180,11 @@ fn run_creates_no_job_while_the_previous_job_holds_the_key() {
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack])).expect("ack failed");
     wait(&mut rig, 1000);
     assert_eq!(pull(&mut rig, &mut peer).len(), 1);
-    assert_eq!(find_schedule(&mut rig, &mut peer, "s").expect("no schedule").runs, 4);
+    assert_eq!(
+        find_schedule(&mut rig, &mut peer, "s").expect("no schedule").runs,
+        2,
+        "skipped runs do not count"
+    );
     assert_replay_matches(&mut rig);
 }
 

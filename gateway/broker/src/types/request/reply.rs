@@ -312,6 +312,8 @@ pub struct Browsed {
     pub seq: Seq,
     /// Whether the message is leased or delayed.
     pub held: bool,
+    /// Why the message is held: `unacked`, `delayed` or `parked`.
+    pub hold: Option<&'static str>,
     /// Whether the message may have been delivered before.
     pub redelivered: bool,
     /// The broker's metadata.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::dedup::key_holder;
 use super::events::notify_schedule_run;
 use super::push::{PushMode, push_job};
 use super::quota::admit_bytes;
@@ -173,11 +174,14 @@ fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option
         options: spec.options.clone(),
         ..NewJob::new(spec.queue.clone(), spec.frame.clone())
     };
+    // If the previous job still holds the key, the push returns its id and adds no job.
+    let holder =
+        spec.options.unique.as_ref().and_then(|unique| key_holder(shard, vhost, &spec.queue, &unique.key));
     // The block size may have been lowered since the schedule was stored.
     let checked = shard.ctx.shared.check_body(&job.frame);
     match checked.and_then(|()| push_job(shard, DETACHED, vhost, job, None, PushMode::Single)) {
-        Ok(_) => {
-            runs = runs.saturating_add(1);
+        Ok(id) => {
+            runs = runs.saturating_add(holder.is_none_or(|holder| holder.job.id != id).into());
             notify_schedule_run(shard, vhost, schedule, ScheduleOutcome::Made);
         }
         Err(error) => {

@@ -78,7 +78,10 @@ impl Model {
                     position: None,
                     dedup: None,
                 };
-                runs += u64::from(self.push_job(DETACHED, &job, None, false).is_ok());
+                let holder =
+                    spec.options.unique.as_ref().and_then(|key| self.key_holder(&spec.queue, &key.key));
+                runs +=
+                    u64::from(self.push_job(DETACHED, &job, None, false).is_ok_and(|id| Some(id) != holder));
                 is_last = spec.runs_max.is_some_and(|max| runs >= max);
                 self.record_coverage("schedule ran");
             }
