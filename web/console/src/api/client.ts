@@ -2,6 +2,7 @@
 import { parse, stringify } from "../lib/json";
 import { type Params, queryString } from "../lib/router";
 import { Store } from "../lib/store";
+import { receiveTags, tagOf, type Tags } from "./seen";
 import { authorization, endSession, session, startSession, vhost } from "./session";
 import type { Identity } from "./types";
 
@@ -32,6 +33,8 @@ export const warnings = new Store<string[]>([]);
 
 let isReplacingLogin = false;
 
+const ADMIN_API = "admin/v1/";
+
 /** Builds a path, and percent-encodes the names in it. */
 export function path(parts: TemplateStringsArray, ...names: (string | number)[]): string {
   // Browsers resolve dot segments even when they are encoded, which would address another object.
@@ -52,6 +55,8 @@ export interface RequestOptions {
   signal?: AbortSignal;
   /** Whether the caller shows the reply's `warnings` itself. */
   showsWarnings?: boolean;
+  /** Makes the admin API refuse the request if its object exists. */
+  creates?: boolean;
 }
 
 async function errorOf(response: Response): Promise<Error> {
@@ -92,14 +97,31 @@ export async function request<T>(method: string, target: string, options: Reques
   if (method === "GET") signals.push(AbortSignal.timeout(READ_TIMEOUT_MS));
   const response = await send(method, target, { ...options, signal: AbortSignal.any(signals) });
   const text = await response.text().catch(() => Promise.reject(new UnreachableError()));
-  const reply: T & { warnings?: string[] } = parse(text || "null");
+  const reply: T & { warnings?: string[]; etags?: Tags } = parse(text || "null");
+  if (options.signal && target.startsWith(ADMIN_API)) {
+    const tag = response.headers.get("etag");
+    receiveTags(options.signal, tag ? { [target.slice(ADMIN_API.length)]: tag } : (reply?.etags ?? {}));
+  }
   // Reads are polled, so their warnings could not be dismissed.
   if (method !== "GET" && !options.showsWarnings && reply?.warnings?.length) warnings.set(reply.warnings);
   return reply;
 }
 
-export function admin<T>(method: string, target: string, options?: RequestOptions): Promise<T> {
-  return request(method, `admin/v1/${target}`, options);
+/** Calls the admin API. A change fails unless its object is still as the page, or the open dialog, shows it. */
+export async function admin<T>(method: string, target: string, options: RequestOptions = {}): Promise<T> {
+  if (method === "GET") return request(method, ADMIN_API + target, options);
+  const tag = options.creates ? undefined : tagOf(target, options.params);
+  const headers = {
+    ...(options.creates && { "if-none-match": "*" }),
+    ...(tag && { "if-match": tag }),
+    ...options.headers,
+  };
+  try {
+    return await request(method, ADMIN_API + target, { ...options, headers });
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.status !== 412 || options.creates) throw error;
+    throw new ApiError(412, `Nothing was done: ${error.message}. Check the page, and start again.`);
+  }
 }
 
 function whoami(options: RequestOptions): Promise<Identity> {
@@ -119,12 +141,11 @@ export async function reloadIdentity(signal: AbortSignal): Promise<void> {
   if (session.value === before && before.state === "in") session.set({ state: "in", identity });
 }
 
-/** Makes a change that invalidates the current credentials, and continues the session with `header`. */
-export async function replaceLogin(header: string, change: () => Promise<unknown>): Promise<void> {
+/** Makes a change that invalidates the current credentials, and continues the session with those that it returns. */
+export async function replaceLogin(change: () => Promise<string>): Promise<void> {
   isReplacingLogin = true;
   try {
-    await change();
-    await logIn(header);
+    await logIn(await change());
   } finally {
     isReplacingLogin = false;
   }

@@ -1,6 +1,6 @@
 // Searches jobs, and retries those that match.
-import type { Params } from "../lib/router";
 import { admin, ApiError, path } from "./client";
+import { tagOf, type Tags } from "./seen";
 import { vhost } from "./session";
 import type { JobState, JobSummary } from "./types";
 
@@ -15,49 +15,45 @@ export interface JobQuery {
 
 export interface Found {
   jobs: JobSummary[];
+  tags: Tags;
   /** Whether the search stopped at `FOUND_MAX` jobs. */
   isPartial: boolean;
 }
 
-const isMissing = (error: unknown): boolean => error instanceof ApiError && error.status === 404;
-
-async function readJob(id: string, params: Params): Promise<JobSummary | null> {
-  try {
-    return await admin<JobSummary>("GET", path`jobs/${id}`, { params });
-  } catch (error) {
-    if (isMissing(error)) return null;
-    throw error;
-  }
-}
-
 /** Finds jobs by a part of their id, name, last error or data, newest first. */
 export async function findJobs({ queue, state, search }: JobQuery, signal?: AbortSignal): Promise<Found> {
-  const params = { vhost: vhost(), state, search };
+  const params = { vhost: vhost(), state, search, etags: true };
   // New jobs shift the pages, so a job can be listed twice.
   const found = new Map<string, JobSummary>();
+  const tags: Tags = {};
   let offset: number | undefined = 0;
   while (offset !== undefined && found.size < FOUND_MAX) {
-    const page: { jobs: JobSummary[]; next_offset?: number } = await admin(
+    const page: { jobs: JobSummary[]; etags: Tags; next_offset?: number } = await admin(
       "GET",
       path`job-queues/${queue}/jobs`,
       { params: { ...params, offset, max: FOUND_MAX - found.size }, signal },
     );
     for (const job of page.jobs) found.set(job.id, job);
+    Object.assign(tags, page.etags);
     offset = page.next_offset;
   }
-  return { jobs: [...found.values()], isPartial: offset !== undefined };
+  return { jobs: [...found.values()], tags, isPartial: offset !== undefined };
 }
 
 /** Retries those of the jobs that are still failed, oldest first. Stops at the first error. */
-export async function retryFailed(jobs: JobSummary[]): Promise<{ retried: number; error?: unknown }> {
+export async function retryFailed({ jobs, tags }: Found): Promise<{ retried: number; error?: unknown }> {
   const [remaining, params] = [[...jobs], { vhost: vhost() }];
   const outcome: { retried: number; error?: unknown } = { retried: 0 };
   const work = async () => {
     for (let job = remaining.pop(); job && !outcome.error; job = remaining.pop()) {
-      // The same route runs a completed job again, and somebody else may have retried this one.
-      if ((await readJob(job.id, params))?.state !== "failed") continue;
-      await admin("POST", path`jobs/${job.id}/retry`, { params });
-      outcome.retried += 1;
+      const headers = { "if-match": tagOf(path`jobs/${job.id}`, {}, [tags]) ?? "" };
+      try {
+        await admin("POST", path`jobs/${job.id}/retry`, { params, headers });
+        outcome.retried += 1;
+      } catch (error) {
+        // Somebody else has retried or deleted the job.
+        if (!(error instanceof ApiError && error.status === 412)) throw error;
+      }
     }
   };
   await Promise.all(

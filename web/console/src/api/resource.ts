@@ -1,17 +1,20 @@
 // Polls the admin API for as long as a component shows the result.
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { type Params, queryString } from "../lib/router";
-import { Store } from "../lib/store";
 import { admin, ApiError } from "./client";
+import { hideTags, showTags } from "./seen";
 
 /** The pause between a response and the next request. */
 export const POLL_MS = 3000;
 
-const revision = new Store(0);
+/** A search reads many rows, so it is repeated less often. */
+export const SEARCH_POLL_MS = 10_000;
+
+const loaders = new Set<() => Promise<void>>();
 
 /** Reloads everything on the page, for example after a change. */
-export function refresh(): void {
-  revision.set(revision.value + 1);
+export async function refresh(): Promise<void> {
+  await Promise.all([...loaders].map((load) => load()));
 }
 
 document.addEventListener("visibilitychange", () => document.hidden || refresh());
@@ -35,6 +38,9 @@ export function usePolling<T>(
 ): Resource<T> {
   const key = path + queryString(params);
   const [state, setState] = useState<{ key?: string; path?: string; data?: T; error?: unknown }>({});
+  // The rows stay on the page while other parameters load, so their tags must stay too.
+  const resource = useRef(null);
+  useEffect(() => () => hideTags(resource), []);
 
   useEffect(() => {
     let data: T | undefined;
@@ -54,14 +60,15 @@ export function usePolling<T>(
         error = failure;
       }
       if (signal.aborted) return;
+      if (!error) showTags(resource, signal);
       setState({ key, path, data, error });
       const delay = error ? POLL_MS : pollMs;
       if (delay !== null) timer = setTimeout(() => document.hidden || load(), delay);
     };
     void load();
-    const unsubscribe = revision.subscribe(load);
+    loaders.add(load);
     return () => {
-      unsubscribe();
+      loaders.delete(load);
       stop();
     };
   }, [key, pollMs]);

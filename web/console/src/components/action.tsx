@@ -2,6 +2,7 @@
 import type { JSX, TargetedEvent } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { refresh } from "../api/resource";
+import { freezeTags, thawTags } from "../api/seen";
 import { useIdentity } from "../api/session";
 import { errorText } from "../lib/format";
 import { Store, useStore } from "../lib/store";
@@ -28,11 +29,22 @@ export interface Action {
 }
 
 const opened = new Store<Action | null>(null);
+let opener: Element | null = null;
 
 /** Closes the dialog at once, so that the rest of the page can take the focus. */
 export function closeDialog(): void {
   document.querySelector<HTMLDialogElement>("dialog[open]")?.close();
+  // The change may have removed the button that opened the dialog.
+  if (opener && !opener.isConnected) document.querySelector<HTMLElement>("main h1")?.focus({ preventScroll: true });
+  opener = null;
   opened.set(null);
+  thawTags();
+}
+
+function openDialog(action: Action): void {
+  opener = document.activeElement;
+  freezeTags();
+  opened.set(action);
 }
 
 async function runAtOnce(action: Action): Promise<void> {
@@ -42,7 +54,7 @@ async function runAtOnce(action: Action): Promise<void> {
   } catch (error) {
     notifyError(errorText(error));
   }
-  refresh();
+  await refresh();
 }
 
 /** Renders nothing unless the user is an administrator, because the server refuses everybody else. */
@@ -50,7 +62,7 @@ export function ActionButton({ action, small }: { action: Action; small?: boolea
   const isRunning = useRef(false);
   if (!useIdentity().may_administer) return null;
   const onClick = async () => {
-    if (action.title) return opened.set(action);
+    if (action.title) return openDialog(action);
     if (isRunning.current) return;
     isRunning.current = true;
     await runAtOnce(action);
@@ -109,17 +121,20 @@ function Dialog({ action }: { action: Action }): JSX.Element {
     try {
       const outcome = await action.run(new Values(event.currentTarget));
       if (typeof outcome === "string") {
-        close();
         notify(outcome);
-      } else {
-        setRevealed(outcome);
+        // The next action must start from the new state.
+        await refresh();
+        // Rendering comes first, in a microtask.
+        await new Promise((resolve) => setTimeout(resolve));
+        return close();
       }
+      setRevealed(outcome);
     } catch (failure) {
       if (opened.value === action) setError(failure);
       else notifyError(errorText(failure));
     }
     setBusy(false);
-    refresh();
+    void refresh();
   };
 
   return (

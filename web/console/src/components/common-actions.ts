@@ -1,5 +1,5 @@
 // Actions that several kinds of object share.
-import { admin, ApiError } from "../api/client";
+import { admin } from "../api/client";
 import { plural } from "../lib/format";
 import { isJson } from "../lib/json";
 import { navigate, type Params } from "../lib/router";
@@ -61,17 +61,6 @@ export function publishing(name: string, path: string, key?: string | true): Act
       return key === true && queues > 0 ? `Published to ${plural(queues, "queue")}.` : "Published.";
     },
   };
-}
-
-/** Fails if the object at `path` exists, because the `PUT` that creates it would silently replace it. */
-export async function refuseExisting(name: string, path: string): Promise<void> {
-  try {
-    await admin("GET", path);
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return;
-    throw error;
-  }
-  throw new Error(`“${name}” already exists.`);
 }
 
 /** Asks for confirmation and deletes the events at `path`. `then` is the page to show afterwards. */

@@ -20,6 +20,8 @@ export interface Column<T> {
   sort?: string;
   /** Hides the column on narrow screens. */
   secondary?: boolean;
+  /** On narrow screens, moves the cell to a line of its own below the others. */
+  below?: boolean;
 }
 
 /** A right-aligned column for a numeric field, by which it also sorts. */
@@ -45,7 +47,7 @@ interface Sorting {
 }
 
 const cellClass = <T,>(column: Column<T>): string =>
-  `${column.kind ?? ""} ${column.secondary ? "secondary" : ""}`;
+  `${column.kind ?? ""} ${column.secondary ? "secondary" : ""} ${column.below ? "below" : ""}`;
 
 function Heading<T>({ column, sorting }: { column: Column<T>; sorting?: Sorting }): JSX.Element {
   const { title, sort, kind } = column;
@@ -93,7 +95,7 @@ export function Table<T>(props: TableProps<T> & { rows: T[]; sorting?: Sorting }
           {rows.map((row) => (
             <tr key={rowKey(row)}>
               {columns.map((column) => (
-                <td key={column.title} class={cellClass(column)}>
+                <td key={column.title} class={cellClass(column)} data-title={column.below ? column.title : undefined}>
                   {column.cell(row)}
                 </td>
               ))}
@@ -105,16 +107,17 @@ export function Table<T>(props: TableProps<T> & { rows: T[]; sorting?: Sorting }
   );
 }
 
+/** A disabled button would lose the focus, so these only say that they are disabled. */
 export function Pager(props: { summary: string; previous?: () => void; next?: () => void }): JSX.Element {
   return (
     <div class="pager">
       <span class="muted">{props.summary}</span>
       {(props.previous || props.next) && (
         <div class="row">
-          <button type="button" disabled={!props.previous} onClick={props.previous}>
+          <button type="button" aria-disabled={!props.previous} onClick={props.previous}>
             Previous
           </button>
-          <button type="button" disabled={!props.next} onClick={props.next}>
+          <button type="button" aria-disabled={!props.next} onClick={props.next}>
             Next
           </button>
         </div>
@@ -160,6 +163,8 @@ export interface ListProps<T> extends TableProps<T> {
   /** The member of the response that holds the rows. The default is `path`. */
   member?: string;
   params?: Params;
+  /** Asks for the entity tags of the rows, which their actions need unless the page shows their subject. */
+  etags?: boolean;
   defaultSort?: string;
   /** Explains how rows come to exist. */
   emptyHint?: string;
@@ -178,6 +183,7 @@ function Rows<T>(props: ListProps<T> & { view: View; max: number; onChange: (vie
   const { offset, search, sort } = view;
   const resource = useResource<Record<string, unknown> & { total: number; partial?: boolean }>(props.path, {
     ...props.params,
+    etags: props.etags,
     search,
     sort,
     offset,

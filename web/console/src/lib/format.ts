@@ -31,16 +31,29 @@ export function bytes(value: Maybe): string {
   return `${decimal.format(value / 1024 ** power)} ${units[power]}`;
 }
 
+const TIME_UNITS = [
+  [86_400_000, "d"],
+  [3_600_000, "h"],
+  [60_000, "min"],
+  [1000, "s"],
+  [1, "ms"],
+] as const;
+
+/** Formats a duration exactly, such as `1 min 30 s`. */
 export function duration(ms: Maybe): string {
   if (ms == null) return NONE;
-  const units = [
-    [86_400_000, "d"],
-    [3_600_000, "h"],
-    [60_000, "min"],
-    [1000, "s"],
-  ] as const;
-  const [size, unit] = units.find(([size]) => ms >= size) ?? [1, "ms"];
-  return `${(size > 60_000 ? decimal : integer).format(ms / size)} ${unit}`;
+  const parts = TIME_UNITS.flatMap(([size, unit], index) => {
+    const amount = Math.floor((ms % (TIME_UNITS[index - 1]?.[0] ?? Infinity)) / size);
+    return amount > 0 ? [`${integer.format(amount)} ${unit}`] : [];
+  });
+  return parts.join(" ") || "0 ms";
+}
+
+/** Formats a measured time with its two largest units, and without milliseconds above a second. */
+export function elapsed(ms: Maybe): string {
+  if (ms == null || ms < 1000) return duration(ms);
+  const largest = TIME_UNITS.findIndex(([size]) => ms >= size);
+  return duration(ms - (ms % Math.max(TIME_UNITS[largest + 1]?.[0] ?? 0, 1000)));
 }
 
 /** Formats an instant, without the date if it is today. */

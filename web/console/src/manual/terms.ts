@@ -25,6 +25,7 @@ const SYNONYMS = new Map([
   ["delete", "remove"],
   ["dlq", "dead letter"],
   ["failover", "cluster"],
+  ["forgotten", "forgot"],
   ["ha", "cluster"],
   ["https", "tls"],
   ["k8s", "kubernetes"],

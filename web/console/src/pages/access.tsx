@@ -68,14 +68,14 @@ export function permissionOf(values: Values, existing?: Permission): Omit<Permis
 }
 
 /** The access of a new user or token, which has either scopes or permissions. */
-export function accessFields(): Field[] {
+export function accessFields(scopes?: string[]): Field[] {
   const options: Field["options"] = [
     ["scopes", "Scopes"],
     ["permissions", "Regular expressions, as in RabbitMQ"],
   ];
   return [
     { name: "access", label: "Grant access with", options, initial: "scopes" },
-    { ...scopesField(), required: true, when: ["access", "scopes"] },
+    { ...scopesField(scopes), required: true, when: ["access", "scopes"] },
     ...permissionFields().map((field): Field => ({ ...field, when: ["access", "permissions"] })),
   ];
 }

@@ -7,7 +7,7 @@ import { Icon } from "../components/icon";
 import { Badge, Card, Page } from "../components/layout";
 import { Empty, Loaded } from "../components/states";
 import { type Column, numeric, SubList, Table } from "../components/table";
-import { bytes, count, duration, errorText, plural, rate } from "../lib/format";
+import { bytes, count, elapsed, errorText, plural, rate } from "../lib/format";
 
 export function Alarms(): JSX.Element {
   const { data, error } = useResource<{ alarms: Alarm[] }>("alarms", { max: 20 });
@@ -45,7 +45,7 @@ const NODE_COLUMNS: Column<Node>[] = [
   { title: "State", cell: nodeState },
   { title: "Shards", secondary: true, cell: shardsOf },
   { title: "Version", secondary: true, cell: (node) => node.version },
-  numeric("Uptime", "uptime_ms", { format: duration, secondary: true }),
+  numeric("Uptime", "uptime_ms", { format: elapsed, secondary: true }),
   numeric("Memory", "memory_bytes", { format: bytes, secondary: true }),
   numeric("Open files", "descriptors_open", { secondary: true }),
   numeric("Disk used", "disk_used_bytes", { format: bytes, secondary: true }),

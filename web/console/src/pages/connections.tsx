@@ -97,6 +97,7 @@ export function Subscribers({ topic }: { topic: string }): JSX.Element {
       <SubList
         label="Subscribers"
         path="connections"
+        etags
         params={{ topic }}
         defaultSort="-connected_ms"
         columns={SUBSCRIBER_COLUMNS}
@@ -120,6 +121,7 @@ export function ConnectionsPage(): JSX.Element {
         <List
           label="Connections"
           path="connections"
+          etags
           params={{ clients_only: !query.has("internal") }}
           filters={<Filter name="internal" label="Include internal connections" />}
           defaultSort="-connected_ms"
@@ -152,6 +154,7 @@ export function ConnectionPage({ id }: { id: string }): JSX.Element {
           <Stats
             items={[
               ["Consumers", count(connection.consumers)],
+              ["Subscriptions", count(connection.subscriptions.length)],
               ["Unacked", count(connection.unacked)],
               ["Received", bytes(connection.bytes_in)],
               ["Sent", bytes(connection.bytes_out)],

@@ -6,7 +6,7 @@ import { type Action, actionColumn } from "../components/action";
 import { Badge, Card } from "../components/layout";
 import { Link } from "../components/links";
 import { type Column, type ListProps, numeric, SubList } from "../components/table";
-import { address, duration, NONE } from "../lib/format";
+import { address, elapsed, NONE } from "../lib/format";
 import { navigate, type Params } from "../lib/router";
 
 /** Closes a connection. `then` is the page to show afterwards. */
@@ -56,7 +56,7 @@ const COLUMNS: Column<Consumer>[] = [
   { title: "Protocol", sort: "protocol", secondary: true, cell: ({ protocol }) => protocol ?? NONE },
   numeric("Prefetch", "prefetch", { secondary: true }),
   numeric("Unacked", "unacked", { secondary: true }),
-  numeric("Held for", "oldest_unacked_ms", { format: duration }),
+  numeric("Held for", "oldest_unacked_ms", { format: elapsed }),
   // The server's own connections, such as those of routes, have no peer and would only reconnect.
   actionColumn((consumer) => [consumer.protocol !== null && closing(consumer.connection, nameOf(consumer))]),
 ];
@@ -65,6 +65,7 @@ const COLUMNS: Column<Consumer>[] = [
 export const CONSUMER_LIST: ListProps<Consumer> = {
   label: "Consumers",
   path: "consumers",
+  etags: true,
   defaultSort: "-oldest_unacked_ms",
   columns: COLUMNS,
   emptyHint: "A worker that polls is not a consumer. The flow shows it while it waits.",

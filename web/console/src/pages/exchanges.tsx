@@ -62,7 +62,7 @@ const declaring: Action = {
       durable: values.flag("durable"),
       auto_delete: values.flag("auto_delete"),
     };
-    await admin("POST", "exchanges", { body });
+    await admin("POST", "exchanges", { body, creates: true });
     navigate(href(["exchanges", name]));
     return `Created exchange “${name}”.`;
   },

@@ -14,7 +14,7 @@ import { Card, DetailPage, Facts, Stats, Status } from "../components/layout";
 import { Link } from "../components/links";
 import { Loaded } from "../components/states";
 import { type Column, type ListProps, numeric, Table } from "../components/table";
-import { count, duration, rate, text, time } from "../lib/format";
+import { count, duration, elapsed, rate, text, time } from "../lib/format";
 import { href } from "../lib/router";
 import { Consumers } from "./consumers";
 
@@ -200,7 +200,7 @@ export function GroupPage({ topic, name }: { topic: string; name: string }): JSX
               ["Retrying", count(group.waiting)],
               ["Dead letters", count(group.dead_letters)],
               ["Members", count(group.members)],
-              ["Oldest event", duration(group.oldest_age_ms)],
+              ["Oldest event", elapsed(group.oldest_age_ms)],
               ["Lost to retention", count(group.lost)],
             ]}
           />

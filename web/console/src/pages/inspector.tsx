@@ -10,7 +10,7 @@ import { ExchangeLink, Link } from "../components/links";
 import { bytes, count, json, plural, time } from "../lib/format";
 import { isJson, parse, stringify } from "../lib/json";
 import { href, navigate } from "../lib/router";
-import { MessageBadges } from "./messages";
+import { MessageBadges, originOf } from "./messages";
 
 const HEX_COLUMNS = 8;
 
@@ -95,7 +95,7 @@ function queueActions(queue: string, message: Message, list: string): (Action | 
     navigate(list);
     return `Moved the message to “${to}”.`;
   };
-  const origin = message.deaths[0]?.queue;
+  const origin = originOf(message, queue);
   return [
     origin !== undefined && {
       label: "Send back",

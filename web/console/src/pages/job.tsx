@@ -7,7 +7,7 @@ import { type Action, Actions } from "../components/action";
 import { deletion } from "../components/common-actions";
 import { Card, Code, DetailPage, type Fact, Facts, Status } from "../components/layout";
 import { Link } from "../components/links";
-import { bytes, duration, json, time } from "../lib/format";
+import { bytes, elapsed, json, time } from "../lib/format";
 import { member } from "../lib/json";
 import { href } from "../lib/router";
 
@@ -70,7 +70,7 @@ function Failures({ job }: { job: Job }): JSX.Element {
     <>
       <div class="text-bad">{failure.error}</div>
       <small class="muted">
-        {time(failure.failed_ms)}: {failure.reason} after {duration(failure.failed_ms - failure.started_ms)}
+        {time(failure.failed_ms)}: {failure.reason} after {elapsed(failure.failed_ms - failure.started_ms)}
       </small>
     </>,
   ]);

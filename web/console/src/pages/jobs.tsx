@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { admin, path } from "../api/client";
 import { findJobs, FOUND_MAX, type JobQuery, retryFailed } from "../api/jobs";
-import { usePolling, useResource } from "../api/resource";
+import { SEARCH_POLL_MS, usePolling, useResource } from "../api/resource";
 import { JOB_STATES, type JobQueue, type JobState, type JobSummary } from "../api/types";
 import { type Action, ActionButton, actionColumn } from "../components/action";
 import type { Field } from "../components/form";
@@ -13,7 +13,7 @@ import { type Column, List, PAGE_SIZE, Pager, Search, Table, useOffset } from ".
 import { count, errorText, plural, time } from "../lib/format";
 import { href, setParams, useLocation } from "../lib/router";
 import { runActions } from "./job";
-import { SCHEDULE_LIST } from "./schedules";
+import { savingSchedule, SCHEDULE_LIST } from "./schedules";
 
 const title = (state: JobState): string => state.charAt(0).toUpperCase() + state.slice(1);
 
@@ -88,10 +88,11 @@ function adding(queue?: string): Action {
 const TABS = { queues: "Job queues", schedules: "Schedules" };
 
 export function JobsPage(): JSX.Element {
+  const showsSchedules = useTab(TABS) === "schedules";
   return (
-    <Page title="Jobs" actions={<ActionButton action={adding()} />}>
+    <Page title="Jobs" actions={<ActionButton action={showsSchedules ? savingSchedule() : adding()} />}>
       <Tabs tabs={TABS} />
-      {useTab(TABS) === "schedules" ? (
+      {showsSchedules ? (
         <List key="schedules" {...SCHEDULE_LIST} />
       ) : (
         <List
@@ -148,11 +149,11 @@ function retryingMatches(query: JobQuery): Action {
     title: `Retry the failed jobs that match “${query.search}”?`,
     description: `Up to ${count(FOUND_MAX)} jobs are retried at once. Keep this page open until they are.`,
     async run() {
-      const { jobs, isPartial } = await findJobs(query);
-      const { retried, error } = await retryFailed(jobs);
+      const found = await findJobs(query);
+      const { retried, error } = await retryFailed(found);
       const done = `Retried ${plural(retried, "job")}.`;
       if (error) throw new Error(`${done} The next one failed: ${errorText(error)}`);
-      return isPartial ? `${done} There may be more.` : done;
+      return found.isPartial ? `${done} There may be more.` : done;
     },
   };
 }
@@ -175,7 +176,7 @@ function JobTable({ jobs, emptyTitle }: { jobs: JobSummary[]; emptyTitle: string
 }
 
 function AllJobs({ query: { queue, state }, total }: { query: JobQuery; total: number }): JSX.Element {
-  const params = { state, offset: useOffset(), max: PAGE_SIZE };
+  const params = { state, offset: useOffset(), max: PAGE_SIZE, etags: true };
   const resource = useResource<{ jobs: JobSummary[] }>(path`job-queues/${queue}/jobs`, params);
   return (
     <Loaded resource={resource}>
@@ -191,8 +192,7 @@ function AllJobs({ query: { queue, state }, total }: { query: JobQuery; total: n
 
 function MatchingJobs({ query }: { query: JobQuery }): JSX.Element {
   const offset = useOffset();
-  // A search reads many jobs, so it is repeated only after a change.
-  const resource = usePolling(query.queue, { ...query }, null, (signal) => findJobs(query, signal));
+  const resource = usePolling(query.queue, { ...query }, SEARCH_POLL_MS, (signal) => findJobs(query, signal));
   return (
     <Loaded resource={resource}>
       {({ jobs, isPartial }) => (

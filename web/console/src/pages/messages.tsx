@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { admin, path } from "../api/client";
 import { readMessages } from "../api/messages";
-import { POLL_MS, usePolling } from "../api/resource";
+import { POLL_MS, SEARCH_POLL_MS, usePolling } from "../api/resource";
 import type { Message } from "../api/types";
 import { type Action, ActionButton } from "../components/action";
 import { Badge, Card } from "../components/layout";
@@ -11,19 +11,21 @@ import { Link } from "../components/links";
 import { Empty, Loaded } from "../components/states";
 import { type Column, numeric, Pager, Search, Table } from "../components/table";
 import { bytes, count, plural, time } from "../lib/format";
+import { setParams, useLocation } from "../lib/router";
 
 export const MESSAGES_PER_PAGE = 20;
 
 async function move(
   name: string,
-  body: { target: string; origin?: string; count?: number },
+  body: { target?: string; origin?: string; count?: number },
 ): Promise<string> {
   const { moved, remaining, stopped_by } = await admin<{
     moved: number;
     remaining: number;
     stopped_by: string | null;
   }>("POST", path`queues/${name}/move`, { body });
-  const summary = `Moved ${plural(moved, "message")} to “${body.target}”, ${count(remaining)} left.`;
+  const where = body.target === undefined ? "back" : `to “${body.target}”`;
+  const summary = `Moved ${plural(moved, "message")} ${where}, ${count(remaining)} left.`;
   if (stopped_by) throw new Error(`${summary} Stopped by: ${stopped_by}`);
   return summary;
 }
@@ -41,16 +43,20 @@ export function moving(name: string): Action {
   };
 }
 
-const originOf = (message?: Message): string | undefined => message?.deaths[0]?.queue;
+/** Returns the queue to which a dead letter in `queue` can be sent back. */
+export function originOf(message: Message, queue: string): string | undefined {
+  const origin = message.deaths[0]?.queue;
+  return origin === queue ? undefined : origin;
+}
 
-/** Several queues can share a dead-letter queue, so this moves only the messages that died in `origin`. */
-function replaying(name: string, origin: string): Action {
+function replaying(name: string): Action {
   return {
     label: "Replay dead letters",
-    title: `Return dead letters to “${origin}”?`,
-    description: "This moves every ready message that came from that queue, and leaves the others.",
+    title: `Replay the dead letters in “${name}”?`,
+    description: "Each returns to the queue that it came from, with its original exchange and routing key.",
     submit: "Replay",
-    run: () => move(name, { target: origin, origin }),
+    fields: [{ name: "origin", label: "Only those from the queue", placeholder: "Any queue" }],
+    run: (values) => move(name, { origin: values.optional("origin") }),
   };
 }
 
@@ -58,7 +64,7 @@ export function MessageBadges({ message }: { message: Message }): JSX.Element {
   const [death] = message.deaths;
   return (
     <span class="badges">
-      {message.held && <Badge tone="info">unacked</Badge>}
+      {message.hold && <Badge tone="info">{message.hold}</Badge>}
       {message.redelivered && <Badge tone="warn">redelivered</Badge>}
       {death && <Badge tone="bad">{death.reason}</Badge>}
       {!message.persistent && <Badge>transient</Badge>}
@@ -75,16 +81,15 @@ export function Messages(props: {
   const { section, name, lastPage } = props;
   // The API pages forwards only, so going back needs the positions of the earlier pages.
   const [positions, setPositions] = useState<number[]>([]);
-  const [search, setSearch] = useState("");
+  const search = useLocation().query.get("search") ?? "";
   const target = path`${section}/${name}/messages`;
   const query = { search, after: positions.at(-1), max: MESSAGES_PER_PAGE };
-  // A search reads many messages, so it is repeated only after a change.
-  const resource = usePolling(target, query, search ? null : POLL_MS, (signal) =>
+  const resource = usePolling(target, query, search ? SEARCH_POLL_MS : POLL_MS, (signal) =>
     readMessages(target, query, signal),
   );
   const onSearch = (text: string) => {
     setPositions([]);
-    setSearch(text);
+    setParams({ search: text });
   };
   const columns: Column<Message>[] = [
     {
@@ -94,18 +99,21 @@ export function Messages(props: {
     {
       title: "Payload",
       kind: "name",
-      cell: ({ data }) =>
-        data === null ? <span class="muted">binary</span> : <code class="clamp">{data}</code>,
+      cell: ({ data, excerpt }) => (
+        <>
+          {data === null ? <span class="muted">binary</span> : <code class="clamp">{data}</code>}
+          {excerpt !== undefined && excerpt !== data && <small class="excerpt">Found: {excerpt}</small>}
+        </>
+      ),
     },
     { title: "State", secondary: true, cell: (message) => <MessageBadges message={message} /> },
     { title: "Published", secondary: true, cell: (message) => time(message.time_ms) },
     numeric("Size", "bytes", { format: bytes, secondary: true }),
   ];
-  const head = resource.data?.messages.find((message) => !message.held);
-  const origin = section === "queues" && positions.length === 0 && !search && originOf(head);
+  const hasDeadLetters = section === "queues" && resource.data?.messages.some((message) => originOf(message, name));
   const actions = (
     <>
-      {origin && <ActionButton action={replaying(name, origin)} small />}
+      {hasDeadLetters && !search && <ActionButton action={replaying(name)} small />}
       {lastPage !== undefined && !search && (
         <button type="button" class="small" onClick={() => setPositions([lastPage])}>
           Show the newest

@@ -4,7 +4,7 @@ import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
 import type { Policy } from "../api/types";
 import { type Action, ActionButton, Actions } from "../components/action";
-import { deletion, refuseExisting } from "../components/common-actions";
+import { deletion } from "../components/common-actions";
 import type { Field } from "../components/form";
 import { Card, DetailPage, Facts, members, Page, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
@@ -20,7 +20,7 @@ type Kind = keyof typeof TABS;
 /** Edits `policy`, or creates one. */
 function saving(kind: Kind, policy?: Policy): Action {
   const nameField: Field[] = policy ? [] : [{ name: "name", label: "Name", required: true }];
-  const targets = ["queues", "classic_queues", "quorum_queues", "streams", "topics", "exchanges", "all"];
+  const targets = ["all", "queues", "classic_queues", "quorum_queues", "streams", "topics", "exchanges"];
   return {
     label: policy ? "Edit" : `New ${NOUNS[kind]}`,
     tone: "primary",
@@ -57,8 +57,7 @@ function saving(kind: Kind, policy?: Policy): Action {
         priority: values.number("priority"),
         definition: values.json("definition"),
       };
-      if (!policy) await refuseExisting(name, path`${kind}/${name}`);
-      await admin("PUT", path`${kind}/${name}`, { body });
+      await admin("PUT", path`${kind}/${name}`, { body, creates: !policy });
       if (!policy) navigate(href([kind, name]));
       return `Saved ${NOUNS[kind]} “${name}”.`;
     },

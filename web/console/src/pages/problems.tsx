@@ -11,7 +11,8 @@ import { href } from "../lib/router";
 
 /** The overview shows as much time as its charts. */
 const OVERVIEW_MS = 60 * 60 * 1000;
-const OVERVIEW_ROWS = 10;
+/** The overview adds up the further destinations of a reason in one row. */
+const OVERVIEW_ROWS_PER_REASON = 4;
 
 function Destination({ problem: { kind, destination } }: { problem: RecentProblem }): JSX.Element {
   const hasPage = ["queue", "topic", "route", "webhook"].includes(kind) && !/^$|[*#]/.test(destination);
@@ -64,11 +65,11 @@ const SUMMARY: Column<RecentProblem>[] = [
 
 const COLUMNS: Column<RecentProblem>[] = [
   ...SUMMARY,
-  { title: "Details", kind: "name", secondary: true, cell: (problem) => <Details problem={problem} /> },
+  { title: "Details", kind: "name", below: true, cell: (problem) => <Details problem={problem} /> },
 ];
 
-const keyOf = ({ reason, kind, destination, key, user, client }: RecentProblem): string =>
-  JSON.stringify([reason, kind, destination, key, user, client]);
+const keyOf = ({ reason, kind, destination, key, user, client, first_ms }: RecentProblem): string =>
+  JSON.stringify([reason, kind, destination, key, user, client, first_ms]);
 
 export function ProblemsPage(): JSX.Element {
   return (
@@ -85,7 +86,27 @@ export function ProblemsPage(): JSX.Element {
   );
 }
 
-/** Lists the latest problem of each reason. It is hidden while there is none. */
+function groups(problems: RecentProblem[], keyOf: (problem: RecentProblem) => string): RecentProblem[][] {
+  const byKey = new Map<string, RecentProblem[]>();
+  for (const problem of problems) byKey.set(keyOf(problem), [...(byKey.get(keyOf(problem)) ?? []), problem]);
+  return [...byKey.values()];
+}
+
+/** Returns the first problem, with the count of all. */
+const sum = (problems: RecentProblem[]): RecentProblem =>
+  problems.reduce((total, problem) => ({ ...total, count: total.count + problem.count }));
+
+/** Returns the totals of each reason by destination, newest first. */
+function totals(problems: RecentProblem[]): RecentProblem[] {
+  return groups(problems, ({ reason }) => reason).flatMap((ofReason) => {
+    const rows = groups(ofReason, ({ kind, destination }) => `${kind} ${destination}`).map(sum);
+    if (rows.length <= OVERVIEW_ROWS_PER_REASON) return rows;
+    const others = sum(rows.splice(OVERVIEW_ROWS_PER_REASON - 1));
+    return [...rows, { ...others, kind: "", destination: "Other destinations" }];
+  });
+}
+
+/** Adds up the problems of the last hour. It is hidden while there is none. */
 export function RecentProblems(): JSX.Element | null {
   const { data } = usePolling("problems", {}, POLL_MS, (signal) => {
     const params = { since_ms: Date.now() - OVERVIEW_MS };
@@ -93,11 +114,10 @@ export function RecentProblems(): JSX.Element | null {
   });
   if (!data?.problems.length) return null;
   const { problems } = data;
-  const latest = problems.filter((problem) => problem === problems.find((p) => p.reason === problem.reason));
-  const link = <a href={href(["problems"])}>All problems ({count(problems.length)})</a>;
+  const link = <a href={href(["problems"])}>All problems</a>;
   return (
     <Card title="Problems in the last hour" actions={link}>
-      <Table label="Problems" columns={SUMMARY} rows={latest.slice(0, OVERVIEW_ROWS)} rowKey={keyOf} />
+      <Table label="Problems" columns={SUMMARY} rows={totals(problems)} rowKey={keyOf} />
     </Card>
   );
 }

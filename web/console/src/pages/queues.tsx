@@ -10,7 +10,7 @@ import { HistoryCharts } from "../components/history";
 import { Badge, Card, DetailPage, Facts, members, Page, Stats, Tabs, useTab } from "../components/layout";
 import { ExchangeLink, Link, policyFacts } from "../components/links";
 import { type Column, Filter, List, numeric } from "../components/table";
-import { bytes, count, duration, plural, rate, yesNo } from "../lib/format";
+import { bytes, count, duration, elapsed, plural, rate, yesNo } from "../lib/format";
 import { href, navigate, useLocation } from "../lib/router";
 import { Bindings } from "./bindings";
 import { Consumers } from "./consumers";
@@ -38,7 +38,7 @@ const COLUMNS: Column<Queue>[] = [
   numeric("Consumers", "consumers"),
   numeric("Published", "rates.published", { format: rate, secondary: true }),
   numeric("Acked", "rates.acked", { format: rate, secondary: true }),
-  numeric("Oldest", "oldest_age_ms", { format: duration, secondary: true }),
+  numeric("Oldest", "oldest_age_ms", { format: elapsed, secondary: true }),
   numeric("Size", "bytes", { format: bytes, secondary: true }),
 ];
 
@@ -77,7 +77,7 @@ const declaring: Action = {
       durable: values.flag("durable"),
       auto_delete: values.flag("auto_delete"),
     };
-    await admin("POST", "queues", { body });
+    await admin("POST", "queues", { body, creates: true });
     navigate(href(["queues", name]));
     return `Created queue “${name}”.`;
   },
@@ -194,7 +194,7 @@ export function QueuePage({ name }: { name: string }): JSX.Element {
               ["Delayed", count(queue.delayed - queue.parked)],
               ...(queue.parked > 0 ? [["Parked", count(queue.parked)] as [string, string]] : []),
               ["Consumers", count(queue.consumers)],
-              ["Oldest", duration(queue.oldest_age_ms)],
+              ["Oldest", elapsed(queue.oldest_age_ms)],
               ["Size", bytes(queue.bytes)],
             ]}
           />

@@ -62,6 +62,7 @@ export function RetainedMessages(): JSX.Element {
     after: positions.at(-1),
     max: PAGE_SIZE,
     data_max: PREVIEW_BYTES,
+    etags: true,
   });
   const onSearch = (text: string) => {
     setPattern(text);

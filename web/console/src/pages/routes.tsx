@@ -104,7 +104,7 @@ const adding: Action = {
       filter: values.optional("filter"),
       name: values.optional("name"),
     };
-    const { name } = await admin<Route>("POST", "routes", { body });
+    const { name } = await admin<Route>("POST", "routes", { body, creates: true });
     navigate(href(["routes", name]));
     return `Created route “${name}”.`;
   },

@@ -4,7 +4,7 @@ import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
 import type { Schema } from "../api/types";
 import { type Action, ActionButton, Actions } from "../components/action";
-import { deletion, refuseExisting } from "../components/common-actions";
+import { deletion } from "../components/common-actions";
 import type { Field } from "../components/form";
 import { Card, Code, DetailPage, Facts, Page } from "../components/layout";
 import { Link } from "../components/links";
@@ -67,8 +67,7 @@ function saving(schema?: Schema): Action {
         check_formats: values.flag("check_formats"),
         schema: values.json("schema"),
       };
-      if (!schema) await refuseExisting(name, path`schemas/${name}`);
-      await admin("PUT", path`schemas/${name}`, { body });
+      await admin("PUT", path`schemas/${name}`, { body, creates: !schema });
       if (!schema) navigate(href(["schemas", name]));
       return `Saved schema “${name}”.`;
     },

@@ -7,13 +7,13 @@ import { deletion } from "../components/common-actions";
 import { Badge, Page, Stats } from "../components/layout";
 import { Link } from "../components/links";
 import { type Column, List, numeric } from "../components/table";
-import { count, duration, NONE, truncate } from "../lib/format";
+import { count, duration, elapsed, NONE, truncate } from "../lib/format";
 
 const SUBSCRIPTIONS_SHOWN = 3;
 
 function State({ session: { connection, offline_ms } }: { session: Session }): JSX.Element {
   if (connection !== null) return <Link to={["connections", connection]} label="connected" />;
-  return <Badge>offline {duration(offline_ms)}</Badge>;
+  return <Badge>offline {elapsed(offline_ms)}</Badge>;
 }
 
 function Subscriptions({ session }: { session: Session }): JSX.Element {
@@ -90,6 +90,7 @@ export function SessionsPage(): JSX.Element {
       <List
         label="Sessions"
         path="sessions"
+        etags
         columns={COLUMNS}
         rowKey={({ protocol, id }) => JSON.stringify([protocol, id])}
         emptyHint="A client appears here if its protocol stores sessions."

@@ -11,7 +11,7 @@ import { HistoryCharts } from "../components/history";
 import { Card, DetailPage, Facts, Page, Stats, Tabs, useTab } from "../components/layout";
 import { Link, policyFacts } from "../components/links";
 import { type Column, Filter, List, numeric, SubList } from "../components/table";
-import { bytes, count, duration, rate } from "../lib/format";
+import { bytes, count, duration, elapsed, rate } from "../lib/format";
 import { href, navigate, useLocation } from "../lib/router";
 import { Subscribers } from "./connections";
 import { GROUP_LIST } from "./groups";
@@ -25,25 +25,76 @@ const COLUMNS: Column<Topic>[] = [
   numeric("Subscribers", "subscribers"),
   numeric("Published", "rates.published", { format: rate, secondary: true }),
   numeric("Next offset", "next_offset", { secondary: true }),
-  numeric("Oldest", "oldest_age_ms", { format: duration, secondary: true }),
+  numeric("Oldest", "oldest_age_ms", { format: elapsed, secondary: true }),
   numeric("Size", "bytes", { format: bytes, secondary: true }),
 ];
 
-const retentionFields = (placeholder: string): Field[] => [
-  { name: "age_ms_max", label: "Maximum age (ms)", type: "number", min: 0, half: true, placeholder },
-  { name: "bytes_max", label: "Maximum size (bytes)", type: "number", min: 0, half: true, placeholder },
-];
+const LIMITS = {
+  age_ms_max: { label: "Maximum age", unit: "ms", format: duration },
+  bytes_max: { label: "Maximum size", unit: "bytes", format: bytes },
+};
+
+type Limit = keyof typeof LIMITS;
+
+const LIMIT_NAMES = Object.keys(LIMITS) as Limit[];
+
+const isUnlimited = (value: number): boolean => value > Number.MAX_SAFE_INTEGER;
+
+const limitOf = (topic: Topic, name: Limit): string =>
+  isUnlimited(topic[name]) ? "None" : LIMITS[name].format(topic[name]);
+
+function limitField(name: Limit): Field {
+  const { label, unit } = LIMITS[name];
+  return { name, label: `${label} (${unit})`, type: "number", min: 0, hint: "0 keeps no events." };
+}
+
+function retaining(topic: Topic): Action {
+  const fields = (name: Limit): Field[] => [
+    {
+      name: `${name}_change`,
+      label: LIMITS[name].label,
+      options: [
+        ["keep", `Unchanged: ${limitOf(topic, name)}`],
+        ["set", "Another limit"],
+        ["default", "Server default"],
+      ],
+    },
+    {
+      ...limitField(name),
+      required: true,
+      initial: isUnlimited(topic[name]) ? null : topic[name],
+      when: [`${name}_change`, "set"],
+    },
+  ];
+  return {
+    label: "Retention",
+    title: `Change the retention of “${topic.name}”`,
+    description: "A lower limit deletes older events at once, even if a group has not read them.",
+    submit: "Save",
+    fields: LIMIT_NAMES.flatMap(fields),
+    async run(values) {
+      const changed = LIMIT_NAMES.filter((name) => values.text(`${name}_change`) !== "keep");
+      if (changed.length === 0) return "The retention is unchanged.";
+      const body = Object.fromEntries(changed.map((name) => [name, values.number(name) ?? null]));
+      await admin("PATCH", path`topics/${topic.name}`, { body });
+      return "Changed the retention.";
+    },
+  };
+}
 
 const declaring: Action = {
   label: "New topic",
   tone: "primary",
   title: "New topic",
   submit: "Create",
-  fields: [{ name: "name", label: "Name", required: true }, ...retentionFields("Server default")],
+  fields: [
+    { name: "name", label: "Name", required: true },
+    ...LIMIT_NAMES.map((name) => ({ ...limitField(name), half: true, placeholder: "Server default" })),
+  ],
   async run(values) {
     const name = values.text("name");
     const body = { name, age_ms_max: values.number("age_ms_max"), bytes_max: values.number("bytes_max") };
-    await admin("POST", "topics", { body });
+    await admin("POST", "topics", { body, creates: true });
     navigate(href(["topics", name]));
     return `Created topic “${name}”.`;
   },
@@ -75,22 +126,11 @@ export function TopicsPage(): JSX.Element {
   );
 }
 
-function actions({ name, events }: Topic): Action[] {
-  const retaining: Action = {
-    label: "Retention",
-    title: `Change the retention of “${name}”`,
-    description: "A lower limit deletes older events at once, even if a group has not read them.",
-    submit: "Save",
-    fields: retentionFields("Unchanged"),
-    async run(values) {
-      const body = { age_ms_max: values.number("age_ms_max"), bytes_max: values.number("bytes_max") };
-      await admin("PATCH", path`topics/${name}`, { body });
-      return "Changed the retention.";
-    },
-  };
+function actions(topic: Topic): Action[] {
+  const { name, events } = topic;
   return [
     publishing(name, "exchanges/amq.topic/publish", name),
-    retaining,
+    retaining(topic),
     removingEvents({
       label: "Clear",
       title: `Delete all events of “${name}”?`,
@@ -124,8 +164,8 @@ function Activity({ topic }: { topic: Topic }): JSX.Element {
         <Facts
           items={[
             ["Node", topic.node],
-            ["Maximum age", topic.age_ms_max > Number.MAX_SAFE_INTEGER ? "None" : duration(topic.age_ms_max)],
-            ["Maximum size", topic.bytes_max > Number.MAX_SAFE_INTEGER ? "None" : bytes(topic.bytes_max)],
+            ["Maximum age", limitOf(topic, "age_ms_max")],
+            ["Maximum size", limitOf(topic, "bytes_max")],
             ...policyFacts(topic),
           ]}
         />
@@ -166,7 +206,7 @@ export function TopicPage({ name }: { name: string }): JSX.Element {
               ["Subscribers", count(topic.subscribers)],
               ["First offset", count(topic.first_offset)],
               ["Next offset", count(topic.next_offset)],
-              ["Oldest event", duration(topic.oldest_age_ms)],
+              ["Oldest event", elapsed(topic.oldest_age_ms)],
               ["Size", bytes(topic.bytes)],
             ]}
           />

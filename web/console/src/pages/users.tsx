@@ -2,10 +2,11 @@
 import type { JSX } from "preact";
 import { admin, path, replaceLogin } from "../api/client";
 import { useResource } from "../api/resource";
-import { authorization, basic, session, useIdentity } from "../api/session";
+import { authorization, basic, session, useIdentity, vhost } from "../api/session";
 import type { Permission, TopicPermission, User } from "../api/types";
 import { type Action, ActionButton, actionColumn, Actions } from "../components/action";
-import { deletion, refuseExisting } from "../components/common-actions";
+import { deletion } from "../components/common-actions";
+import type { Field } from "../components/form";
 import { HELP } from "../components/help";
 import { Card, DetailPage, Facts, Page, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
@@ -39,15 +40,23 @@ const COLUMNS: Column<User>[] = [
 ];
 
 /** Saves a user. The session continues if that changes its own password, or ends anonymous access. */
-async function save(name: string, body: { password?: string; tags: string[]; scopes?: string[] }): Promise<void> {
-  const put = () => admin<void>("PUT", path`users/${name}`, { body });
+async function save(
+  name: string,
+  body: { password?: string; tags: string[]; scopes?: string[] },
+  creates = false,
+): Promise<void> {
+  const put = () => admin<void>("PUT", path`users/${name}`, { body, creates });
   const [current, header] = [session.value, authorization()];
   const isOwn = current.state === "in" && current.identity.name === name && header?.startsWith("Basic ");
   const isFirst = !header && (body.tags.includes("administrator") || body.scopes?.includes("tag:administrator"));
-  return body.password && (isOwn || isFirst) ? replaceLogin(basic(name, body.password), put) : put();
+  const { password } = body;
+  return password && (isOwn || isFirst) ? replaceLogin(() => put().then(() => basic(name, password))) : put();
 }
 
-const addingUser = (): Action => ({
+const FULL_ACCESS = ["configure:vhost:*", "write:vhost:*", "read:vhost:*"];
+
+/** The first user must be an administrator, and replaces an anonymous one who could enter every vhost. */
+const addingUser = (isFirst: boolean): Action => ({
   label: "New user",
   tone: "primary",
   title: "New user",
@@ -55,8 +64,8 @@ const addingUser = (): Action => ({
   fields: [
     { name: "name", label: "Name", required: true, half: true },
     { name: "password", label: "Password", type: "password", required: true, half: true },
-    tagsField(),
-    ...accessFields(),
+    tagsField(isFirst ? ["administrator"] : []),
+    ...accessFields(isFirst ? FULL_ACCESS : []),
   ],
   async run(values) {
     const name = values.text("name");
@@ -65,8 +74,7 @@ const addingUser = (): Action => ({
       tags: tagsOf(values),
       ...accessOf(values),
     };
-    await refuseExisting(name, path`users/${name}`);
-    await save(name, body);
+    await save(name, body, true);
     navigate(href(["users", name]));
     return `Created user “${name}”.`;
   },
@@ -77,11 +85,12 @@ const ADDING = { users: addingUser, tokens: addingToken, vhosts: addingVhost };
 
 export function UsersPage(): JSX.Element {
   const tab = useTab(TABS);
-  const emptyHint = useIdentity().anonymous
+  const { anonymous } = useIdentity();
+  const emptyHint = anonymous
     ? "The first user must have the tag administrator. Creating it ends anonymous access."
     : "Clients log in with tokens or JWTs. Add a user to allow a login with a password.";
   return (
-    <Page title="Users" actions={<ActionButton action={ADDING[tab]()} />}>
+    <Page title="Users" actions={<ActionButton action={ADDING[tab](anonymous)} />}>
       <Tabs tabs={TABS} />
       {tab === "users" && (
         <List
@@ -154,6 +163,41 @@ function granting(user: string, existing?: Permission): Action {
   };
 }
 
+/** Edits `existing`, or restricts the routing keys of another exchange. */
+function restricting(user: string, existing?: TopicPermission): Action {
+  const place: Field[] = [
+    { name: "vhost", label: "Vhost", required: true, initial: vhost(), half: true },
+    { name: "exchange", label: "Exchange", required: true, initial: "amq.topic", half: true },
+  ];
+  const keys = (["write", "read"] as const).map(
+    (name): Field => ({ name, label: `May ${name}`, initial: existing?.[name], placeholder: "Nothing" }),
+  );
+  return {
+    label: existing ? "Change" : "Restrict keys",
+    title: existing ? `Routing keys of “${existing.exchange}”` : "Restrict the routing keys of an exchange",
+    description: "Each is a regular expression. A new or changed one must match the whole key.",
+    submit: "Save",
+    fields: existing ? keys : [...place, ...keys],
+    async run(values) {
+      const { vhost, exchange } = existing ?? { vhost: values.text("vhost"), exchange: values.text("exchange") };
+      const body = { write: values.text("write"), read: values.text("read") };
+      await admin("PUT", path`users/${user}/topic-permissions/${exchange}`, { body, params: { vhost } });
+      return "Saved the topic permissions.";
+    },
+  };
+}
+
+function unrestricting(user: string, { vhost, exchange }: TopicPermission): Action {
+  const action = deletion({
+    noun: "the topic permissions on",
+    name: exchange,
+    path: () => path`users/${user}/topic-permissions/${exchange}`,
+    params: { vhost },
+    consequence: "The user may then use every routing key.",
+  });
+  return { ...action, label: "Remove" };
+}
+
 function pattern<T>(title: string, field: keyof T): Column<T> {
   const cell = (row: T) =>
     row[field] ? <code>{String(row[field])}</code> : <span class="muted">{NONE}</span>;
@@ -191,7 +235,7 @@ function Permissions({ user }: { user: User }): JSX.Element {
           ]}
         />
       </Card>
-      <Card title="Topic permissions">
+      <Card title="Topic permissions" actions={isStored && <ActionButton action={restricting(name)} small />}>
         <SubList<TopicPermission>
           label="Topic permissions"
           path="topic-permissions"
@@ -205,6 +249,7 @@ function Permissions({ user }: { user: User }): JSX.Element {
             pattern("Exchange", "exchange"),
             pattern("Write", "write"),
             pattern("Read", "read"),
+            actionColumn((row) => (isStored ? [restricting(name, row), unrestricting(name, row)] : [])),
           ]}
         />
       </Card>
@@ -256,12 +301,27 @@ function PermissionsOrScopes({ user }: { user: User }): JSX.Element {
   );
 }
 
+function changingRules({ name, own_topic_rules }: User): Action {
+  const hint = "One on each line. The shared rules of the configuration follow them.";
+  return {
+    label: "Change rules",
+    title: `Topic rules of “${name}”`,
+    submit: "Save",
+    fields: [{ name: "rules", label: "Topic rules", type: "textarea", initial: own_topic_rules?.join("\n"), hint }],
+    async run(values) {
+      const rules = values.text("rules").split("\n").map((rule) => rule.trim());
+      await admin("PUT", path`users/${name}`, { body: { topic_rules: rules.filter(Boolean) } });
+      return "Saved the topic rules.";
+    },
+  };
+}
+
 /** Scopes, topic rules and permissions cannot be combined, so this shows only the kind that the user has. */
 function Access({ user }: { user: User }): JSX.Element {
   if (user.scopes) return <Scopes user={user} />;
   if (!user.topic_rules && !user.own_topic_rules) return <PermissionsOrScopes user={user} />;
   return (
-    <Card title="Topic rules">
+    <Card title="Topic rules" actions={user.source === "stored" && <ActionButton action={changingRules(user)} small />}>
       <p class="card-body">{user.topic_rules ? <Lines lines={user.topic_rules} /> : "None"}</p>
     </Card>
   );

@@ -2,7 +2,7 @@
 import { admin, path } from "../api/client";
 import type { Vhost } from "../api/types";
 import { type Action, actionColumn } from "../components/action";
-import { deletion, refuseExisting } from "../components/common-actions";
+import { deletion } from "../components/common-actions";
 import { type ListProps, numeric } from "../components/table";
 import { href } from "../lib/router";
 import { Tags } from "./access";
@@ -18,18 +18,31 @@ export const addingVhost = (): Action => ({
   ],
   async run(values) {
     const name = values.text("name");
-    await refuseExisting(name, path`vhosts/${name}`);
-    await admin("PUT", path`vhosts/${name}`, { body: { description: values.text("description") } });
+    const body = { description: values.text("description") };
+    await admin("PUT", path`vhosts/${name}`, { body, creates: true });
     return `Created vhost “${name}”.`;
   },
 });
+
+function editing({ name, description }: Vhost): Action {
+  return {
+    label: "Edit",
+    title: `Edit “${name}”`,
+    submit: "Save",
+    fields: [{ name: "description", label: "Description", initial: description }],
+    async run(values) {
+      await admin("PUT", path`vhosts/${name}`, { body: { description: values.text("description") } });
+      return `Saved vhost “${name}”.`;
+    },
+  };
+}
 
 function deleting(name: string): Action {
   const action = deletion({
     noun: "vhost",
     name,
     path: () => path`vhosts/${name}`,
-    consequence: "This deletes all of its queues, topics, jobs and messages. It cannot be undone.",
+    consequence: "This deletes all of its queues, topics, jobs and messages, and the routes to and from it. It cannot be undone.",
     then: href(["users"], { tab: "vhosts", vhost: null }),
   });
   return {
@@ -46,6 +59,7 @@ function deleting(name: string): Action {
 export const VHOST_LIST: ListProps<Vhost> = {
   label: "Vhosts",
   path: "vhosts",
+  etags: true,
   defaultSort: "name",
   rowKey: ({ name }) => name,
   columns: [
@@ -58,6 +72,6 @@ export const VHOST_LIST: ListProps<Vhost> = {
     { title: "Description", kind: "text", secondary: true, cell: ({ description }) => description },
     { title: "Tags", kind: "text", cell: (vhost) => <Tags entry={vhost} /> },
     numeric("Shard", "shard", { secondary: true }),
-    actionColumn(({ name, source }) => [source === "stored" && deleting(name)]),
+    actionColumn((vhost) => [editing(vhost), vhost.source === "stored" && deleting(vhost.name)]),
   ],
 };

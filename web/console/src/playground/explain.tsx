@@ -1,6 +1,6 @@
 // The dry run of a publish, which shows where a message would go and where it would stop.
 import type { JSX, TargetedEvent } from "preact";
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { admin, path } from "../api/client";
 import type { Explanation, ExplanationStep } from "../api/types";
 import { type Field, Fields, Values } from "../components/form";
@@ -85,17 +85,26 @@ function explain(values: Values): Promise<Explanation> {
 
 export function ExplainCard(): JSX.Element {
   const [result, setResult] = useState<{ explanation?: Explanation; error?: string }>({});
+  // A verdict belongs to the input that it was asked for.
+  const edits = useRef(0);
+  const onInput = () => {
+    edits.current += 1;
+    setResult({});
+  };
   const onSubmit = async (event: TargetedEvent<HTMLFormElement>) => {
     event.preventDefault();
+    const asked = edits.current;
+    let answer: typeof result;
     try {
-      setResult({ explanation: await explain(new Values(event.currentTarget)) });
+      answer = { explanation: await explain(new Values(event.currentTarget)) };
     } catch (error) {
-      setResult({ error: errorText(error) });
+      answer = { error: errorText(error) };
     }
+    if (edits.current === asked) setResult(answer);
   };
   return (
     <Card title="Explain a publish">
-      <form class="card-body stack" onSubmit={onSubmit}>
+      <form class="card-body stack" onSubmit={onSubmit} onInput={onInput}>
         <Fields fields={FIELDS} />
         <div class="row">
           <button class="primary">Explain</button>

@@ -17,6 +17,7 @@ export interface CloudEvent {
   source?: string;
   type?: string;
   subject?: string;
+  framegatetopic?: string;
   consoleseq?: number | string;
   data?: unknown;
   data_base64?: string;

@@ -16,16 +16,18 @@ const shell = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 /** A JSON string is also a valid literal in JavaScript and Python. */
 const literal = (text: string): string => JSON.stringify(text);
 
-function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string): Record<string, string> {
+function snippets({ topic, type, data }: Draft, amqpPort: string | undefined, defaultVhost: string): Record<string, string> {
   const hasLogin = authorization() !== null;
   const scope = vhost() === defaultVhost ? {} : { vhost: vhost() };
-  const publishUrl = urlOf(`v1/topics/${encodeURIComponent(topic)}/events${queryString(scope)}`);
+  const publishUrl = urlOf(`v1/topics/${encodeURIComponent(topic)}/events${queryString({ type, ...scope })}`);
   const streamUrl = urlOf(`v1/sse${queryString({ topic, ...scope })}`);
   const socketUrl = urlOf(`v1/ws${queryString(scope)}`).replace(/^http/, "ws");
   const contentType = isJson(data) ? "application/json" : "text/plain";
   const curl = hasLogin ? 'curl -H "Authorization: Bearer $FRAMEGATE_TOKEN"' : "curl";
   const lines = (...all: (string | false)[]) => all.filter((line) => line !== false).join("\n");
   const options = [hasLogin && "token", scope.vhost && `vhost: ${literal(scope.vhost)}`].filter(Boolean);
+  const token = hasLogin && 'const token = "YOUR_TOKEN";';
+  const port = amqpPort ?? 'int(os.environ["AMQP_PORT"])';
   return {
     curl: lines(
       "# Subscribe",
@@ -38,16 +40,19 @@ function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string
     "JavaScript client": lines(
       `import { Client } from ${literal(urlOf("v1/client.js"))};`,
       "",
+      token,
       `const client = new Client(${options.length > 0 ? `{ ${options.join(", ")} }` : ""});`,
-      `await client.publish(${literal(topic)}, ${isJson(data) ? data : literal(data)});`,
+      `await client.publish(${literal(topic)}, ${isJson(data) ? data : literal(data)}, { type: ${literal(type)} });`,
       `client.subscribe(${literal(topic)}, (event) => console.log(event.data), { from: { last: 1 } });`,
     ),
     EventSource: lines(
+      token,
       `const source = new EventSource(${literal(streamUrl)}` +
         `${hasLogin ? ' + "&access_token=" + encodeURIComponent(token)' : ""});`,
       "source.onmessage = (message) => console.log(JSON.parse(message.data));",
     ),
     WebSocket: lines(
+      token,
       `const socket = new WebSocket(${literal(socketUrl)});`,
       "socket.onopen = () => {",
       hasLogin && '  socket.send(JSON.stringify({ op: "hello", token }));',
@@ -56,14 +61,14 @@ function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string
       "socket.onmessage = (message) => console.log(JSON.parse(message.data));",
     ),
     "Python (AMQP)": lines(
-      hasLogin ? "import os, pika" : "import pika",
+      hasLogin || !amqpPort ? "import os, pika" : "import pika",
       "",
       `parameters = pika.ConnectionParameters(${literal(location.hostname.replace(/^\[|\]$/g, ""))}, ` +
-        `${amqpPort}, ${literal(vhost())})`,
+        `${port}, ${literal(vhost())})`,
       hasLogin && 'login = os.environ["AMQP_USER"], os.environ["AMQP_PASSWORD"]',
       hasLogin && "parameters.credentials = pika.PlainCredentials(*login)",
       "with pika.BlockingConnection(parameters) as connection:",
-      `    properties = pika.BasicProperties(content_type="${contentType}")`,
+      `    properties = pika.BasicProperties(content_type="${contentType}", type=${literal(type)})`,
       `    connection.channel().basic_publish("amq.topic", ${literal(topic)}, ${literal(data)}, properties)`,
     ),
   };
@@ -76,11 +81,8 @@ export function Snippets({ draft }: { draft: Draft }): JSX.Element {
       ? (await admin<{ listeners: Listener[] }>("GET", "listeners", { signal })).listeners
       : [],
   );
-  const amqpPort =
-    listeners
-      ?.find(({ name }) => name === "amqp")
-      ?.addr.split(":")
-      .at(-1) ?? "5672";
+  // Only a monitoring user may list the listeners.
+  const amqpPort = listeners?.find(({ name }) => name === "amqp")?.addr.split(":").at(-1);
   const all = snippets(draft, amqpPort, identity.default_vhost);
   const [selected, setSelected] = useState("curl");
   const code = all[selected] ?? "";

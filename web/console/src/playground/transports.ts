@@ -53,6 +53,21 @@ function subprotocols(): string[] {
   return encoded ? ["framegate.v1.json", `authorization.${encoded}`] : ["framegate.v1.json"];
 }
 
+/** Returns whether a topic matches a pattern, in which `*` stands for one word and `#` for any number. */
+function matches(pattern: string, topic: string): boolean {
+  const words = topic.split(".");
+  // The numbers of words that the pattern so far can stand for.
+  let reached = [0];
+  for (const part of pattern.split(".")) {
+    const [least = Infinity] = reached;
+    reached =
+      part === "#"
+        ? Array.from({ length: words.length + 1 }, (_, count) => count).filter((count) => count >= least)
+        : reached.filter((at) => at < words.length && (part === "*" || part === words[at])).map((at) => at + 1);
+  }
+  return reached.includes(words.length);
+}
+
 export const webSocket: Transport = (feed, { topics, from }, cursors, signal) =>
   new Promise((resolve, reject) => {
     const url = urlOf(`v1/ws${queryString({ vhost: vhost() })}`).replace(/^http/, "ws");
@@ -60,6 +75,9 @@ export const webSocket: Transport = (feed, { topics, from }, cursors, signal) =>
     const close = () => socket.close(1000);
     signal.addEventListener("abort", close);
     const lastSeq = new Map<string, number>();
+    // Each pattern is a subscription of its own, so overlapping ones deliver an event several times.
+    const isFirstCopy = (sub: string, { framegatetopic: topic }: CloudEvent) =>
+      topic === undefined || !topics.slice(0, Number(sub)).some((earlier) => matches(earlier, topic));
 
     socket.onopen = () =>
       topics.forEach((topic, id) => {
@@ -74,7 +92,7 @@ export const webSocket: Transport = (feed, { topics, from }, cursors, signal) =>
         const missing = seq - (lastSeq.get(sub) ?? seq) - 1;
         if (missing > 0) feed.onGap(`The server skipped ${missing} of the deliveries.`);
         lastSeq.set(sub, seq);
-        feed.onEvent(event ?? {}, cursor);
+        if (isFirstCopy(sub, event ?? {})) feed.onEvent(event ?? {}, cursor);
       } else if (op === "ok") {
         feed.onLive(cursor);
       } else if (op === "error") {
