@@ -96,6 +96,9 @@ export async function checkAccess(browser, clients, pages) {
     await ui.submitLogin({ user: "app", password: "secret" });
     await ui.button("Publish").click();
     await ui.expectText("Published 1 event");
+    // This user cannot list the listeners, so a snippet must not guess the port.
+    await ui.button("Python (AMQP)").click();
+    await ui.expectText("AMQP_PORT", ui.card("Client snippets"));
     const links = ui.page.getByRole("navigation", { name: "Main" }).getByRole("link");
     assert.deepEqual(await links.allInnerTexts(), ["Playground"]);
   });

@@ -93,7 +93,7 @@ async function checkTopicsAndJobs(ui, clients) {
     for (const payload of ["one", "two", "three"]) await ui.act("Publish", { Payload: payload });
     await ui.expectValue("Events", "3");
     await clients.http("GET", "v1/topics/audit/events?group=archive&wait=0");
-    await ui.act("Retention", { "Maximum age (ms)": "7200000" });
+    await ui.act("Retention", { "Maximum age": "set", "Maximum age (ms)": "7200000" });
     await ui.expectValue("Maximum age", "2 h");
     await ui.link("archive").click();
     for (const [fields, lag] of [

@@ -159,9 +159,32 @@ export class Console {
    * @type {(button: string | Locator, fields?: Record<string, string>) => Promise<void>}
    */
   async act(button, fields = {}) {
+    await this.begin(button, fields);
+    await this.submit();
+  }
+
+  /**
+   * Opens a dialog and fills it in.
+   * @type {(button: string | Locator, fields?: Record<string, string>) => Promise<void>}
+   */
+  async begin(button, fields = {}) {
     const outsideRows = this.page.locator("button:not(td *)");
     await (typeof button === "string" ? this.button(button).and(outsideRows) : button).click();
+    await this.dialog.waitFor();
     await this.fill(fields, this.dialog);
+  }
+
+  /**
+   * Submits the open dialog, expects it to fail, and closes it.
+   * @param {RegExp} error
+   */
+  async expectRefusal(error) {
+    await assert.rejects(this.submit(), error);
+    await this.button("Cancel", this.dialog).click();
+  }
+
+  /** Submits the open dialog, and waits for it to succeed. */
+  async submit() {
     await this.dialog.getByRole("button").last().click();
     const errors = await eventually(async () => {
       const shown = await this.dialog.getByRole("alert").allInnerTexts();

@@ -1,11 +1,11 @@
 // Exporting and importing definitions.
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import fs from "node:fs";
 import { Console } from "./browser.mjs";
 import { MARKUP } from "./fixture.mjs";
-import { check, eventually } from "./harness.mjs";
+import { check } from "./harness.mjs";
 import { assertLayout } from "./pages.mjs";
+import { Gateway } from "./processes.mjs";
 
 /** JavaScript's numbers cannot hold it. */
 const LARGE = "9007199254740993";
@@ -93,31 +93,22 @@ export async function checkDefinitions(ui, clients) {
 /** @type {(browser: import("playwright-core").Browser, home: string) => Promise<void>} */
 export async function checkFirstImport(browser, home) {
   await check("an import into an empty server shows its report, although it ends the login", async () => {
-    const listeners = ["http", "amqp", "messagex", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http"];
-    const listen = listeners.flatMap((name) => ["--listen", `${name}=127.0.0.1:0`]);
-    const folder = fs.mkdtempSync(`${home}/empty-`);
-    const server = spawn(process.env.FRAMEGATE_BIN, ["--data-dir", "data", "--ports-file", "ports", ...listen], {
-      cwd: folder,
-      stdio: "ignore",
-    });
-    try {
-      const { http } = await eventually(() => JSON.parse(fs.readFileSync(`${folder}/ports`, "utf8")));
-      const ui = await Console.open(browser, `http://${http}`);
-      await ui.navigate("Definitions");
-      const users = [{ name: "ann", password: "example", tags: ["administrator"] }];
-      const permissions = [{ user: "ann", vhost: "/", configure: ".*", write: ".*", read: ".*" }];
-      await chooseFile(ui, JSON.stringify({ users, permissions, queues: [{ vhost: "/", name: QUEUE }] }));
-      await ui.act("Import");
-      await ui.button("Log in").waitFor();
-      await ui.expectText("create user ann", changes(ui));
-      await assertLayout(ui, "definitions-first");
-      await ui.submitLogin({ user: "ann", password: "example" });
-      await ui.button("Log out", ui.page).click();
-      await ui.button("Log in").waitFor();
-      assert.equal(await changes(ui).count(), 0);
-      await ui.close();
-    } finally {
-      server.kill("SIGKILL");
-    }
+    const gateway = new Gateway(`${home}/empty`, "");
+    await gateway.start();
+    const ui = await Console.open(browser, `http://${gateway.addresses.http}`);
+    await ui.navigate("Definitions");
+    const users = [{ name: "ann", password: "example", tags: ["administrator"] }];
+    const permissions = [{ user: "ann", vhost: "/", configure: ".*", write: ".*", read: ".*" }];
+    await chooseFile(ui, JSON.stringify({ users, permissions, queues: [{ vhost: "/", name: QUEUE }] }));
+    await ui.act("Import");
+    await ui.button("Log in").waitFor();
+    await ui.expectText("create user ann", changes(ui));
+    await assertLayout(ui, "definitions-first");
+    await ui.submitLogin({ user: "ann", password: "example" });
+    await ui.button("Log out", ui.page).click();
+    await ui.button("Log in").waitFor();
+    assert.equal(await changes(ui).count(), 0);
+    await ui.close();
+    await gateway.kill();
   });
 }

@@ -40,9 +40,10 @@ export async function checkJobs(ui, clients) {
   await check("retrying the matching jobs skips one that has completed since it was listed", async () => {
     await search("bill");
     await expectJobs(["bill-3", "bill-4", "bill-5"]);
-    const stale = await clients.admin("GET", "job-queues/bills/jobs");
+    const stale = await clients.admin("GET", "job-queues/bills/jobs?etags=true");
     const { job } = await clients.jobs("GET", "queues/bills/jobs");
     await clients.jobs("POST", `jobs/${job.id}/ack`, {});
+    stale.jobs = stale.jobs.filter(({ id, state }) => state === "failed" || id === job.id);
     await ui.page.route(/offset=0&max=1000/, (route) => route.fulfill({ json: stale }));
     await ui.act("Retry matching");
     await ui.page.unrouteAll({ behavior: "ignoreErrors" });

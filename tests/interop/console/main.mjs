@@ -7,13 +7,17 @@ import { checkActions } from "./actions.mjs";
 import { Console, launch } from "./browser.mjs";
 import { finish } from "./checks.mjs";
 import { Clients } from "./clients.mjs";
+import { checkCluster } from "./cluster.mjs";
 import { checkDefinitions, checkFirstImport } from "./definitions.mjs";
 import { checkFigures } from "./figures.mjs";
+import { checkFirstStart } from "./first-start.mjs";
 import { createObjects } from "./fixture.mjs";
 import { checkFlow } from "./flow.mjs";
+import { checkForms } from "./forms.mjs";
 import { check } from "./harness.mjs";
 import { checkHelp } from "./help.mjs";
 import { checkJobs } from "./jobs.mjs";
+import { checkKeyboard } from "./keyboard.mjs";
 import { checkManual } from "./manual.mjs";
 import { checkNumbers } from "./numbers.mjs";
 import { checkPages } from "./pages.mjs";
@@ -23,7 +27,9 @@ import { checkScale } from "./scale.mjs";
 import { checkScopes } from "./scopes.mjs";
 import { ADMIN, Server, TOKEN } from "./server.mjs";
 import { checkSessions } from "./sessions.mjs";
+import { checkStaleActions } from "./stale.mjs";
 import { checkStuckConsumer, checkTasks } from "./tasks.mjs";
+import { checkVerdicts } from "./verdicts.mjs";
 import { checkWebApp } from "./web-app.mjs";
 
 const [home, web] = process.argv.slice(2);
@@ -66,6 +72,16 @@ await checkAccess(browser, clients, pages);
 await checkNumbers(ui, clients);
 await checkWebApp(browser, clients);
 await checkProblems(ui, clients);
+// These have their own servers, and mostly wait.
+const separate = Promise.all([
+  checkFirstStart(browser, home),
+  checkCluster(browser, home, `${web}/../docs/operations/proxies.md`),
+]);
+await checkVerdicts(ui, clients);
+await checkStaleActions(ui, clients);
+await checkForms(browser, ui, clients);
+await checkKeyboard(browser, clients);
+await separate;
 
 const tokenUi = await Console.open(browser, server.url, { token: TOKEN });
 await checkPlayground(tokenUi, clients, server);

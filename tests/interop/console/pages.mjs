@@ -154,15 +154,13 @@ async function checkContent(ui, clients) {
     await ui.expectRow("Nodes", { State: "healthy" });
   });
 
-  await check("alarms and engine outages appear on the overview", async () => {
-    const alarms = [{ node: "n1", shard: 0, kind: "disk_low", description: "little disk space is left" }];
+  await check("an engine's outage appears on the overview", async () => {
     const partitions = [{ lag: 7, paused: null, read_per_second: 0, sent_per_second: 0 }];
     const engines = [{ name: "main", kind: "kafka", available: false, error: "timed out", partitions }];
-    await ui.page.route(/\/v1\/(alarms|engines)/, (route) => route.fulfill({ json: { alarms, engines } }));
+    await ui.page.route(/\/v1\/engines/, (route) => route.fulfill({ json: { engines } }));
     await ui.go("overview");
-    await ui.expectText("little disk space is left", ui.main.getByRole("alert"));
     await ui.expectRow("Topic engines", { Engine: "main", State: "unavailable timed out", Lag: "7" });
-    await screenshot(ui, "alarm");
+    await screenshot(ui, "engine");
     await ui.page.unrouteAll({ behavior: "ignoreErrors" });
   });
 

@@ -14,6 +14,7 @@ export const QUESTIONS = {
   "run a job every night": "guides/jobs.md",
   "set up high availability": "operations/cluster.md",
   "missing message": "operations/missing-messages.md",
+  "forgot password": "operations/security.md",
   "last will": "protocols/mqtt.md",
   "kick client": "operations/proxies.md",
   "messages survive restart": "reference/guarantees.md",

@@ -56,7 +56,7 @@ export async function checkWebApp(browser, clients) {
     await ui.fill({ Topic: "snippet", "Data (JSON or text)": 'a "quote"' });
     await ui.button("JavaScript client").click();
     const code = await ui.card("Client snippets").locator("pre", { hasText: "new Client" }).innerText();
-    const body = `const token = ${JSON.stringify(clients.token)};\n${code}`;
+    const body = code.replace("YOUR_TOKEN", clients.token);
     await ui.page.route("**/snippet.js", (route) => route.fulfill({ contentType: "text/javascript", body }));
     await Promise.all([
       ui.page.waitForEvent("console", (message) => message.text() === 'a "quote"'),

@@ -1,7 +1,6 @@
 // Checks the routes through nginx, then the console and the browser policy in Chromium.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import fs from "node:fs";
 import http from "node:http";
 import { Console, launch } from "./browser.mjs";
 import { finish } from "./checks.mjs";
@@ -101,7 +100,6 @@ await check("creating the first user ends anonymous access and logs the console 
 });
 
 await check("an EventSource keeps reconnecting while nginx cannot reach the server", async () => {
-  fs.rmSync(`${home}/nginx.pid`);
   const url = `${await startNginx({ ...addresses, http: `unix:${home}/stopped:` })}/broker/v1/sse?topic=t`;
   assert.equal((await fetch(url, { headers: { accept: "text/event-stream" } })).status, 502);
   // The console's content security policy would block the request, so it comes from the proxy's error page.
