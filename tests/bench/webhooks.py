@@ -25,9 +25,11 @@ BATCH = 500
 # The kernel's search for a free port would dominate if all connections went to one.
 RECEIVER_PORTS = 64
 # Longer than a webhook keeps its connections.
-IDLE_S = 20
+IDLE_S = 25
+# The allocator returns freed memory within this time.
+SETTLE_S = 8
 SAMPLES = 2000
-SAMPLE_INTERVAL_S = 0.025
+SAMPLE_INTERVAL_S = 0.015
 WAIT_S = 300
 LISTENERS_OFF = ("amqp", "messagex", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http")
 CONFIG = """
@@ -131,10 +133,16 @@ async def measure(binary: str, count: int, source: str) -> dict[str, float]:
         # The first delivery allocates what all webhooks share.
         await server.post([creation(count), events_for([count])])
         await receiver.next_arrival()
+        batches = [events_for(range(first, min(first + BATCH, count))) for first in range(0, count, BATCH)]
+        # The topics would exist without webhooks too.
+        await server.post(batches)
+        await asyncio.sleep(SETTLE_S)
         memory_before, cpu_before = server.memory_bytes(), server.cpu_s()
         await server.post(map(creation, range(count)), CONNECTIONS)
         cpu_created = server.cpu_s()
-        await server.post(events_for(range(first, min(first + BATCH, count))) for first in range(0, count, BATCH))
+        await asyncio.sleep(SETTLE_S)
+        memory_created = server.memory_bytes()
+        await server.post(batches)
         for _ in healthy:
             await receiver.next_arrival()
         cpu_delivered = server.cpu_s()
@@ -153,7 +161,8 @@ async def measure(binary: str, count: int, source: str) -> dict[str, float]:
     for listener in listeners:
         listener.close()
     return {
-        "idle_bytes_each": round((memory_idle - memory_before) / count),
+        "created_bytes_each": round((memory_created - memory_before) / count),
+        "used_bytes_each": round((memory_idle - memory_before) / count),
         "start_p50_ms": round(statistics.median(latencies), 1),
         "start_p99_ms": round(statistics.quantiles(latencies, n=100)[98], 1),
         "start_max_ms": round(max(latencies), 1),

@@ -27,7 +27,7 @@ pub struct Owner {
     account: Option<u64>,
     /// Stored since 0.1.3. Earlier releases ignore it.
     #[serde(default, deserialize_with = "Grant::read", skip_serializing_if = "Option::is_none")]
-    grant: Option<Grant>,
+    grant: Option<Box<Grant>>,
     /// Tells an owner that is only a name from a stored one that is older than account ids.
     #[serde(skip)]
     is_any_account: bool,
@@ -43,19 +43,19 @@ struct Grant {
 }
 
 impl Grant {
-    fn of(login: &Principal) -> Option<Self> {
+    fn of(login: &Principal) -> Option<Box<Self>> {
         login.issued_at_ms()?;
         // Public topics are left out, because the configuration can withdraw them.
-        Some(Self {
+        Some(Box::new(Self {
             version: GRANT_VERSION,
             login: login.own_rights().clone(),
             reference: login.login_reference()?,
-        })
+        }))
     }
 
     /// Ignores a grant of another format, so that its object is kept and waits for the owner's next login.
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        let grant = serde_json::from_value::<Self>(Value::deserialize(deserializer)?).ok();
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<Self>>, D::Error> {
+        let grant = serde_json::from_value::<Box<Self>>(Value::deserialize(deserializer)?).ok();
         Ok(grant.filter(|grant| grant.version == GRANT_VERSION))
     }
 

@@ -131,9 +131,9 @@ pub(crate) const WEBHOOK_PAGE_MAX: u32 = 10_000;
 pub(crate) const WEBHOOK_IDLE_WORKERS_MAX: usize = 1000;
 /// Internal: the workers of a vhost that start within `WEBHOOK_START_TIME`, unless they end sooner. It bounds the memory
 /// of an event that wakes every webhook.
-pub(crate) const WEBHOOK_STARTING_MAX: usize = 2048;
+pub(crate) const WEBHOOK_STARTING_MAX: usize = 256;
 /// Internal: see `WEBHOOK_STARTING_MAX`.
-pub(crate) const WEBHOOK_START_TIME: Duration = Duration::from_millis(250);
+pub(crate) const WEBHOOK_START_TIME: Duration = Duration::from_millis(20);
 /// How long a replaced webhook secret still signs requests.
 pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
 /// Internal: the wait before subscriptions are loaded again after an error.

@@ -110,14 +110,14 @@ fn webhooks_belong_to_the_vhost_of_the_request_and_end_with_it() {
 fn idle_webhooks_have_no_worker_and_take_under_4_kib() {
     const COUNT: usize = 500;
     let config = format!("{ALLOW_LOOPBACK}handshake_required = false\n");
-    let gateway = Gateway::start_with(Options::default().config(&config));
+    let gateway = Gateway::start_with(Options::default().config(&config).env("COUNT_ALLOCATIONS", "1"));
     let receiver = Receiver::start();
     let create = |name: String| subscribe(&gateway, &receiver, &name, &json!({"handshake": false}));
     create("first".to_owned());
     let before = gateway.metric("framegate_allocator_live_bytes_total");
     (0..COUNT).for_each(|number| drop(create(format!("t.{number}"))));
     let each = (gateway.metric("framegate_allocator_live_bytes_total") - before) / COUNT as f64;
-    assert!(each < 4096.0, "{each} bytes");
+    assert!((512.0..4096.0).contains(&each), "{each} bytes");
     assert_eq!(gateway.admin().get("/consumers")["consumers"], json!([]));
 
     // Deleting a topic deletes its groups, which must wake their webhooks too.

@@ -101,7 +101,7 @@ pub(crate) struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) allowed_rate: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) previous: Option<PreviousSecret>,
+    pub(crate) previous: Option<Box<PreviousSecret>>,
     pub(crate) spec: Spec,
     /// [`FORMAT`], or 0 if a release up to 0.1.4 wrote the record. Those releases ignore this field.
     #[serde(default)]
@@ -150,8 +150,9 @@ impl Record {
         }
         let until_ms = now_ms.saturating_add(WEBHOOK_ROTATION.as_millis() as u64);
         let replaced = old.filter(|old| spec.secret.as_ref() != Some(old));
-        let previous =
-            replaced.map(|secret| PreviousSecret { secret, until_ms }).or_else(|| self.previous.clone());
+        let previous = replaced
+            .map(|secret| Box::new(PreviousSecret { secret, until_ms }))
+            .or_else(|| self.previous.clone());
         Self { spec, previous, version: self.version + 1, ..self.clone() }
     }
 

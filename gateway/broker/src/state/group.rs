@@ -122,12 +122,15 @@ impl GroupState {
                 self.failed.remove(&offset);
             }
         }
-        if self.failed.is_empty() {
-            // An empty tree keeps its root node.
-            self.failed.clear();
-        }
         if let Some(end) = self.settled.take_from(self.floor) {
             self.floor = end;
+        }
+        // An empty tree keeps its root node, which adds up over many idle groups.
+        if self.failed.is_empty() {
+            self.failed.clear();
+        }
+        if self.settled.len() == 0 {
+            self.settled = RangeSet::default();
         }
         let counts = &mut self.counts;
         match outcome {

@@ -29,7 +29,7 @@ const LEAVE: RequestId = RequestId(4);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long an idle worker waits for its next event, with a permit and without one.
 const IDLE_LONG: Duration = Duration::from_secs(15);
-const IDLE_SHORT: Duration = Duration::from_millis(100);
+const IDLE_SHORT: Duration = Duration::from_millis(50);
 
 /// Why a session ended. After `Rejoin`, the worker defines the group again and rejoins it.
 pub(super) enum Exit {
@@ -60,6 +60,8 @@ pub(super) struct Session<'a, H> {
     /// The time that the handler last got from `on_pause`.
     next_attempt: Option<Instant>,
     removals: RemovalWatcher,
+    /// Until the broker has confirmed the consumer, a lack of events does not mean that there are none.
+    has_joined: bool,
     state: State,
 }
 
@@ -97,6 +99,7 @@ impl<'a, H: Handler> Session<'a, H> {
             schedule: Schedule::new(throttle, worker.batching, worker.concurrency),
             next_attempt: None,
             removals,
+            has_joined: false,
             state: State::Running,
         }
     }
@@ -159,8 +162,8 @@ impl<'a, H: Handler> Session<'a, H> {
             if self.state == State::Draining && in_flight.is_empty() {
                 return self.leave(Exit::Finished).await;
             }
-            let idle_workers =
-                idle_workers.filter(|_| self.state == State::Running && self.schedule.is_idle());
+            let idle_workers = idle_workers
+                .filter(|_| self.has_joined && self.state == State::Running && self.schedule.is_idle());
             idle = idle_workers.map(|permits| idle.take().unwrap_or_else(|| Idle::start(permits)));
             let idle_until = idle.as_ref().map(|idle| idle.until);
             if idle_until.is_some_and(|until| until <= Instant::now()) {
@@ -262,6 +265,7 @@ impl<'a, H: Handler> Session<'a, H> {
             match effect {
                 Effect::Reply(DEFINE, Err(_)) if self.worker.accepts_existing_group => {}
                 Effect::Reply(DEFINE | CONSUME, Err(error)) => return Err(error),
+                Effect::Reply(CONSUME, Ok(_)) => self.has_joined = true,
                 Effect::Reply(RECORD, Err(error)) => self.warn_of_unrecorded(&error),
                 Effect::Delivery(delivery) if self.worker.handler.accepts(&delivery) => {
                     if self.worker.is_disabled {
