@@ -94,7 +94,14 @@ def addressed(query):
     published(query)
 
 
+def replayed(query):
+    """A replay does not end before it starts."""
+    if "until" in query:
+        query["until"] = "latest"
+
+
 TOGETHER = {
+    "replaySubscription": replayed,
     "stream": stream,
     "streamHead": stream,
     "poll": polled,
@@ -206,7 +213,10 @@ def before_call(context, case, kwargs):
         if isinstance(config, dict) and {"*", "#"} & set(str(config.get("topic"))):
             # A pattern starts at the latest event, and must not match its dead-letter topic.
             config.pop("from", None)
-            case.body.pop("deadLetterTopic", None)
+            without(case.body, ("deadLetterTopic", "attemptTopic"))
+        if isinstance(case.body, dict) and case.body.get("attemptTopic"):
+            # A patch does not show the subscription's pattern, which may match every topic.
+            case.body["attemptTopic"] = "attempts-of-all" if config else None
         if isinstance(case.body, dict) and case.body.get("deadLetterTopic"):
             # not the topic that the subscription is to
             case.body["deadLetterTopic"] = "dead-letters-of-all"
