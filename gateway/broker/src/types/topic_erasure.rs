@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use framegate_storage::Lsn;
+
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
 
@@ -25,8 +27,8 @@ pub(crate) struct TopicErasure {
     pub(crate) pattern: Name,
     pub(crate) phase: Phase,
     pub(crate) erased: Erased,
-    /// The id of the first topic that was created after the start. Such topics stay, so that the erasure ends.
-    pub(crate) first_new_topic: Option<TopicId>,
+    /// The next topic id and the last record at the start. Later topics stay, so that the erasure ends.
+    pub(crate) start: Option<(TopicId, Lsn)>,
     /// The offset up to which each private topic has been searched.
     pub(crate) searched: HashMap<TopicId, u64>,
 }
@@ -37,7 +39,7 @@ impl TopicErasure {
             pattern,
             phase: Phase::Copies { round: 0, has_found: false, topics: Scan::default() },
             erased: Erased::default(),
-            first_new_topic: None,
+            start: None,
             searched: HashMap::new(),
         }
     }

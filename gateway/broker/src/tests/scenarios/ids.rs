@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 
 use super::groups::{declare, event, group, join, member};
-use super::rig::{Peer, Rig, consumer, info, message, name, queue, seq, text};
+use super::rig::{Peer, Rig, consumer, frame, info, message, name, queue, seq, text};
 use crate::access::Principal;
+use crate::destination::authorize_erasure;
+use crate::shard::command::{Command, Task};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::recovery::load_pages;
 use crate::state::{Export, limit_ids};
@@ -113,4 +115,25 @@ fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
     rig.shard.task(to, peer.id, &name("/"), stale);
     rig.run_until_idle();
     assert_eq!(info(&mut rig, &mut peer, "new").ready, 0);
+}
+
+#[test]
+fn erasure_finds_an_old_topic_whose_id_is_above_the_next_one() {
+    let _guard = limit_ids(3);
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    for topic in ["a", "b", "acme.orders"] {
+        let publish = Publish::to_topic(name(topic), frame("x"));
+        rig.call(&mut peer, Request::Publish(publish)).expect("publish failed");
+    }
+    rig.call(&mut peer, Request::Define(Define::DeleteTopic(name("a")))).expect("delete failed");
+
+    let vhost = name("/");
+    let erasure =
+        authorize_erasure(&Principal::unrestricted(name("ann")), &vhost, &name("acme.#")).expect("allowed");
+    let task = Box::new(Task::EraseTopics(erasure));
+    let (reply, _response) = tokio::sync::oneshot::channel();
+    rig.shard.handle(Command::Call { vhost, task, caller: None, permit: None, reply }, rig.now);
+    rig.run_until_idle();
+    assert_eq!(Vec::from_iter(rig.shard.logged().topics().map(|topic| topic.spec.name.as_str())), ["b"]);
 }

@@ -32,7 +32,7 @@ const ROUNDS_MAX: u8 = 4;
 /// Runs one slice, and replies once its records are durable.
 pub(crate) fn advance(shard: &mut Shard, to: AnswerTo, vhost: &Name, erasure: &mut TopicErasure) {
     let before = shard.log.last_lsn();
-    erasure.first_new_topic = erasure.first_new_topic.or(shard.log.logged().next_topic());
+    erasure.start = erasure.start.or(shard.log.logged().next_topic().zip(Some(before)));
     let mut slice = Slice { shard, vhost, erasure, budget: ERASURE_SLICE_MESSAGES_MAX };
     while slice.budget > 0 && !matches!(slice.erasure.phase, Phase::Done) {
         let phase = std::mem::replace(&mut slice.erasure.phase, Phase::Done);
@@ -104,6 +104,14 @@ impl Slice<'_> {
             && !external::is_engine_topic(&self.shard.ctx.shared, self.vhost, topic)
     }
 
+    /// Ids start again after four million topics, so a high one may also belong to an old topic with old events.
+    fn is_new(&self, topic: &TopicState) -> bool {
+        self.erasure.start.is_some_and(|(first_id, last_record)| {
+            topic.id >= first_id
+                && topic.entries.at_or_after(0).is_none_or(|(_, oldest)| oldest.lsn > last_record.0)
+        })
+    }
+
     /// Searches a part of the next private topic. Returns whether it had copies, or `None` after the last topic.
     fn search_copies(&mut self, scan: &mut Scan) -> Option<bool> {
         let state = self.shard.log.logged();
@@ -145,7 +153,7 @@ impl Slice<'_> {
         let topic = state.topics_in(self.vhost, literal_prefix(&pattern), scan.after.as_ref()).next()?;
         let id = topic.id;
         let name = topic.spec.name.clone();
-        if !self.selects(&name) || self.erasure.first_new_topic.is_some_and(|first| id >= first) {
+        if !self.selects(&name) || self.is_new(topic) {
             if pattern_matches(&pattern, &name) && !self.selects(&name) {
                 self.erasure.erased.engine_topic = Some(name.clone());
             }
