@@ -133,9 +133,12 @@ fn a_replay_ends_at_until() {
             assert_eq!(receiver.post().json()["id"], id);
         }
         let offsets = column(&attempts(&gateway, &path, 4).into(), "offset");
+        let history = gateway.http().get(&format!("/v1/topics/{topic}/history"));
+        let cursor = |index: usize| history[index]["framegatecursor"].as_str().expect("a cursor");
         for (range, expected) in [
             (format!("from=offset:{}&until=offset:{}", offsets[1], offsets[2]), &["1", "2"][..]),
             (format!("from=earliest&until=offset:{}", offsets[0]), &["0"]),
+            (format!("from={}&until={}", cursor(0), cursor(2)), &["1", "2"]),
             ("from=earliest&until=2000-01-01T00:00:00Z".to_owned(), &[]),
             (format!("from=offset:{}&until=2100-01-01T00:00:00Z", offsets[3]), &["3"]),
         ] {
@@ -170,5 +173,14 @@ fn a_start_or_a_replay_before_the_retained_events_gets_a_loss_notice() {
         let replayed =
             gateway.http().send(&format!("POST /v1/subscriptions/{id}/replay?from={from}"), &Value::Null);
         assert_eq!((replayed.status, replayed.header("x-framegate-resume")), (202, notice));
+    }
+
+    // A webhook on a pattern has no events from before its creation.
+    let path = path_of(&subscribe(&gateway, &receiver, "rooms.*", &json!({})));
+    let cursor = gateway.http().publish_json("rooms.a", &json!(1)).json()["cursor"].take();
+    for (from, notice) in [("2000-01-01T00:00:00Z", Some("gap")), (cursor.as_str().expect("a cursor"), None)]
+    {
+        let replayed = gateway.http().send(&format!("POST {path}/replay?from={from}"), &Value::Null);
+        assert_eq!(replayed.header("x-framegate-resume"), notice, "{from}");
     }
 }

@@ -8,7 +8,7 @@ use crate::limits::{GROUPS_MAX, WEBHOOK_GROUP_BYTES};
 use crate::record::Record;
 use crate::shard::group::Limit;
 use crate::shard::handlers::{Shard, consume, define, memory, not_found, quota, settle, topic};
-use crate::types::backlog::is_pattern;
+use crate::types::backlog::{is_backlog, is_pattern};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::{GroupSpec, GroupStart};
 use crate::types::ids::{ConnectionId, Offset, QueueId, TopicId};
@@ -65,7 +65,9 @@ fn locate(shard: &mut Shard, topic: TopicId, start: GroupStart) -> (u64, bool) {
         // The cursor may be that of an event which was confirmed earlier in this pass.
         shard.topics.release(&shard.log, &shard.topology, &shard.ctx.shared);
     }
-    shard.log.logged().topic(topic).map_or((0, false), |topic| shard.topics.locate(topic, start, &shard.log))
+    let Some(topic) = shard.log.logged().topic(topic) else { return (0, false) };
+    let located = shard.topics.locate(topic, start, &shard.log);
+    if is_backlog(&topic.spec.name) { pattern::locate(shard, topic, start, located) } else { located }
 }
 
 /// Like [`locate`], in the topic of a group.

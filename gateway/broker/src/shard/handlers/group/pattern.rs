@@ -3,6 +3,7 @@
 //! The backlog, its binding and the group are created in one block, and deleted in one. Clients address the group by
 //! the pattern. A group that 0.1.4 has stored names the backlog instead, so its pattern is the key of the binding.
 
+use framegate_storage::Lsn;
 use smallvec::smallvec;
 
 use crate::AMQ_TOPIC;
@@ -13,8 +14,8 @@ use crate::topology::{Targets, pattern_matches};
 use crate::types::backlog::{BACKLOG_TOPIC_PREFIX, is_backlog};
 use crate::types::definition::{Arguments, BindTarget, BindingSpec};
 use crate::types::error::{BrokerError, Kind};
-use crate::types::group::GroupSpec;
-use crate::types::ids::{ConnectionId, QueueId, TopicId};
+use crate::types::group::{GroupSpec, GroupStart};
+use crate::types::ids::{ConnectionId, Offset, QueueId, TopicId};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
@@ -38,6 +39,34 @@ pub(super) fn find(shard: &Shard, vhost: &Name, pattern: &Name, name: &Name) -> 
     ids.filter_map(|id| shard.log.logged().group(id))
         .find(|group| source_of(shard, group) == *pattern)
         .map(|group| group.id)
+}
+
+/// Corrects an offset that was found for `start` in a backlog, and whether events from `start` on may be missing.
+pub(super) fn locate(
+    shard: &Shard,
+    backlog: &TopicState,
+    start: GroupStart,
+    (offset, is_lost): (u64, bool),
+) -> (u64, bool) {
+    // The time of its creation is not stored, so any point before its first event may precede that.
+    let may_precede = backlog.trimmed_to == Lsn(0) && offset == backlog.entries.first();
+    match start {
+        GroupStart::After(cursor) => match copy_up_to(shard, backlog, offset, cursor.position) {
+            Some(copy) => (copy + 1, is_lost),
+            None => (offset, is_lost || may_precede),
+        },
+        GroupStart::Time(_) => (offset, is_lost || may_precede),
+        _ => (offset, is_lost),
+    }
+}
+
+/// Returns the backlog's next event if its original is not after `position`. A copy is logged after its original, and
+/// so after that event's cursor.
+fn copy_up_to(shard: &Shard, backlog: &TopicState, offset: u64, position: Lsn) -> Option<u64> {
+    let (offset, copy) = backlog.entries.at_or_after(offset)?;
+    let source = topic::find(shard, &backlog.vhost, backlog.envelope(Offset(offset)).keys.first()?)?;
+    let original = source.entries.get(source.after(Lsn(copy.lsn)).checked_sub(1)?)?;
+    (original.lsn <= position.0 && original.time_ms == copy.time_ms).then_some(offset)
 }
 
 /// Creates and binds the backlog of a new group.
