@@ -53,6 +53,9 @@ class Receiver:
     def __init__(self) -> None:
         self.arrivals: asyncio.Queue[float] = asyncio.Queue()
 
+    async def listen(self) -> asyncio.Server:
+        return await asyncio.start_server(self.serve, "127.0.0.1", 0, backlog=4096)
+
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(EOFError, ConnectionError, asyncio.CancelledError):
             while True:
@@ -119,7 +122,7 @@ def events_for(numbers: Iterable[int]) -> Request:
 
 async def measure(binary: str, count: int, source: str) -> dict[str, float]:
     receiver = Receiver()
-    listeners = [await asyncio.start_server(receiver.serve, "127.0.0.1", 0, backlog=4096) for _ in range(RECEIVER_PORTS)]
+    listeners = [await receiver.listen() for _ in range(RECEIVER_PORTS)]
     ports = [listener.sockets[0].getsockname()[1] for listener in listeners]
     hanging = range(0, count, HANGING_ONE_IN)
     healthy = [number for number in range(count) if number not in hanging]

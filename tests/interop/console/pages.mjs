@@ -193,7 +193,8 @@ async function checkContent(ui, clients) {
     const sink = (await clients.admin("GET", "webhooks")).webhooks[0].url;
     await ui.go("webhooks");
     await ui.button("New webhook").click();
-    await ui.fill({ "Topic or pattern": "repaired", URL: sink.replace("/hook", "/typo"), Id: "repaired" });
+    const fields = { "Topic or pattern": "repaired", URL: sink.replace("/hook", "/typo"), Id: "repaired" };
+    await ui.fill(fields, ui.dialog);
     await ui.dialog.getByLabel("Ask the receiver for its consent").uncheck();
     await ui.dialog.getByRole("button", { name: "Create" }).click();
     await ui.expectText("whsec_", ui.dialog);
@@ -202,9 +203,7 @@ async function checkContent(ui, clients) {
     await clients.publish("repaired", "late", 1);
     await ui.go("webhooks/repaired");
     await ui.expectRow("Attempts", { Outcome: "retry", Response: "400" });
-    await ui.button("Edit").click();
-    await ui.fill({ URL: sink });
-    await ui.dialog.getByRole("button", { name: "Save" }).click();
+    await ui.act("Edit", { URL: sink });
     await ui.heading(sink).waitFor();
     await assertLayout(ui, "webhook-waiting");
     await ui.button("Retry now").click();
@@ -227,6 +226,7 @@ async function checkContent(ui, clients) {
     await ui.expectRow("Dead letters", { Reason: "delivery_limit", Attempts: "1" });
     await assertLayout(ui, "webhook-failing");
     await clients.http("POST", `v1/subscriptions/${id}/pause`);
+    await ui.go(`webhooks/${id}`);
     await ui.act("Resend dead letters");
     await ui.expectText("Dead letters that are pending again: 1.", ui.page.locator("body"));
     await ui.expectValue("Pending", "1");

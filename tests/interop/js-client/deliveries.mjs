@@ -10,7 +10,7 @@ const SETTINGS = `
   [protocols.cloudevents.webhooks]
   plain_http = true
   allow_addresses = ["127.0.0.1"]`;
-const SCOPES = ["read:topic:tenants.#", "read:topic:attempts.#", "write:topic:attempts.#"];
+const SCOPES = ["read:topic:tenants.#", ...["read", "write", "configure"].map((verb) => `${verb}:topic:attempts.#`)];
 const MARKUP = "<b>no such order</b>";
 
 /** Starts the example, and returns its URL. */

@@ -33,8 +33,17 @@ fn a_repeated_creation_with_an_id_makes_one_webhook() {
     // A later webhook of the same id starts afresh.
     http.post("/v1/subscriptions/acme_1-A/pause", Value::Null);
     publish(&gateway, "t", "old");
+    let read = || {
+        http.clone()
+            .header("If-Match", http.fetch("/v1/subscriptions/acme_1-A").header("etag").expect("a tag"))
+    };
+    let stale = read();
+    stale.post("/v1/subscriptions/acme_1-A/pause", Value::Null);
+    stale.fails("DELETE /v1/subscriptions/acme_1-A", Value::Null, 412, "has changed");
+    let stale = read();
     http.delete("/v1/subscriptions/acme_1-A");
     assert_ne!(http.expect(201, "POST /v1/subscriptions", &acme)["secret"], created["secret"]);
+    stale.fails("DELETE /v1/subscriptions/acme_1-A", Value::Null, 412, "has changed");
     publish(&gateway, "t", "new");
     assert_eq!(receiver.post().json()["id"], "new");
 }

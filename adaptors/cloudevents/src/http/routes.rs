@@ -33,9 +33,13 @@ use crate::{asyncapi, sse, webhook};
 
 pub(crate) fn router(http: &HttpContext) -> Router {
     let context = Arc::new(Context::new(http));
-    let routes = Router::new().route("/v1/{*rest}", any(serve)).with_state(Arc::clone(&context));
+    let routes = routes().with_state(Arc::clone(&context));
     // Only the shard's owner sends webhooks.
     if http.broker.is_mirror() { routes } else { routes.merge(webhook::router(context)) }
+}
+
+fn routes() -> Router<Arc<Context>> {
+    Router::new().route("/v1/{*rest}", any(serve))
 }
 
 pub(crate) const VHOST_ROUTES: VhostRoutes = VhostRoutes::new(

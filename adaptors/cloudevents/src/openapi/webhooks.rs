@@ -13,7 +13,10 @@ const KEY_PATTERN: &str = "^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}";
 pub(crate) fn describe(document: &mut Document) {
     for resource in RESOURCES {
         for (method, action) in resource.actions {
-            document.add(method, resource.path, operation(*action, method));
+            let operation = operation(*action, method);
+            let is_change = *method != "GET" && !matches!(action, Action::Create | Action::Consent);
+            let operation = if is_change { conditional(operation) } else { operation };
+            document.add(method, resource.path, operation);
         }
     }
 }
@@ -128,6 +131,14 @@ fn operation(action: Action, method: &str) -> Operation {
                 .response(204, "The subscription is active", [])
         }
     }
+}
+
+fn conditional(operation: Operation) -> Operation {
+    operation
+        .description(
+            "With `If-Match`, it fails unless the subscription still has the `ETag` of an earlier `GET`.",
+        )
+        .error_responses("Refused", &[412])
 }
 
 fn subscription_operation(id: &str, summary: &str) -> Operation {

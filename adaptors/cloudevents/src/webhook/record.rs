@@ -129,6 +129,11 @@ impl Record {
         id_of(&self.key)
     }
 
+    /// Tells this version from all others, and from those of a deleted subscription with the same id.
+    pub(crate) fn etag(&self) -> String {
+        format!("\"{}.{}\"", self.key, self.version)
+    }
+
     /// Converts a stored record to the current format. Format 0 does not tell a choice from its default, `reject`.
     pub(crate) fn upgraded(mut self) -> Self {
         if self.format == 0 {

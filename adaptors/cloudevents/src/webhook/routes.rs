@@ -73,7 +73,11 @@ async fn dispatch(context: Arc<Context>, vhosts: &Vhosts, request: Request) -> R
     let routes = Routes { context: Arc::clone(&webhooks.dispatcher().context), listener, webhooks };
     match (client, params.as_slice()) {
         (Some(client), _) => {
-            routes.run(client, action, params.first().copied().unwrap_or_default(), &query, &body).await
+            let id = params.first().copied().unwrap_or_default();
+            if !head.method.is_safe() {
+                routes.check_version(&client, id, &head.headers)?;
+            }
+            routes.run(client, action, id, &query, &body).await
         }
         (None, [id, token]) => routes.consent(id, token, &head.headers).await,
         (None, _) => Err(not_found()),
@@ -125,7 +129,11 @@ impl Routes {
         let body = match action {
             Action::List => self.list(&client, query)?,
             Action::Create => return self.create(&client, json).await,
-            Action::Get => self.view(&*record()?, None),
+            Action::Get => {
+                let record = record()?;
+                let view = json_response(StatusCode::OK, &self.view(&record, None));
+                return Ok(([(header::ETAG, record.etag())], view).into_response());
+            }
             Action::Replace => self.replace(&client, &*record()?, json).await?,
             Action::Patch => self.patch(&client, &*record()?, json).await?,
             Action::Delete => {
@@ -159,6 +167,17 @@ impl Routes {
             Action::Consent => return Err(not_found()),
         };
         Ok(json_response(StatusCode::OK, &body))
+    }
+
+    /// Refuses a change whose `If-Match` does not name the subscription's current version.
+    fn check_version(&self, client: &Client, id: &str, headers: &HeaderMap) -> Result<(), Problem> {
+        let Some(tags) = headers.get(header::IF_MATCH) else { return Ok(()) };
+        let etag = self.find(client, id)?.etag();
+        // A proxy that compresses a response makes its tag weak, so that form matches too.
+        if tags == "*" || tags.to_str().is_ok_and(|tags| tags.contains(&etag)) {
+            return Ok(());
+        }
+        Err(Problem::new(412, "precondition_failed", format!("webhook {id:?} has changed since it was read")))
     }
 
     /// Looks up a subscription. Another user's is reported as missing, so that its existence is not revealed.

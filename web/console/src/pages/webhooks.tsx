@@ -1,6 +1,6 @@
 // The webhooks of all protocols, and the page of one webhook.
 import type { JSX } from "preact";
-import { path, request } from "../api/client";
+import { path, request, send } from "../api/client";
 import { POLL_MS, usePolling, useRow } from "../api/resource";
 import { useIdentity } from "../api/session";
 import type {
@@ -93,29 +93,30 @@ const creating: Action = {
   },
 };
 
-const editing = (id: string, current: WebhookDefinition): Action => ({
+/** The header that makes a change fail unless the webhook is still as the page has read it. */
+type Condition = { "if-match": string };
+
+const editing = (id: string, current: WebhookDefinition, headers: Condition): Action => ({
   label: "Edit",
   title: "Edit the webhook",
   submit: "Save",
   fields: changeableFields(current),
   async run(values) {
-    // Only the members that the user has changed are sent, so that another's change of the rest stays.
-    const shown = { types: [], attemptTopic: null, ...current } as Record<string, unknown>;
-    const changed = Object.entries(readChangeable(values)).filter(
-      ([name, value]) => JSON.stringify(value) !== JSON.stringify(shown[name]),
-    );
-    await request("PATCH", path`v1/subscriptions/${id}`, { body: Object.fromEntries(changed) });
+    await request("PATCH", path`v1/subscriptions/${id}`, { body: readChangeable(values), headers });
     return "Saved the webhook.";
   },
 });
 
-const resending = (id: string, offset: number): Action => ({
-  label: "Send again",
-  async run() {
-    await request("POST", path`v1/subscriptions/${id}/resend`, { params: { offset } });
-    return "The event is pending again.";
-  },
-});
+const resendColumn = <T extends { offset: number }>(id: string): Column<T> =>
+  actionColumn(({ offset }) => [
+    {
+      label: "Send again",
+      async run() {
+        await request("POST", path`v1/subscriptions/${id}/resend`, { params: { offset } });
+        return "The event is pending again.";
+      },
+    },
+  ]);
 
 export function WebhooksPage(): JSX.Element {
   return (
@@ -132,15 +133,18 @@ export function WebhooksPage(): JSX.Element {
   );
 }
 
-function WebhookActions({ webhook }: { webhook: Webhook }): JSX.Element {
+function WebhookActions({ webhook }: { webhook: Webhook }): JSX.Element | null {
   const target = path`v1/subscriptions/${webhook.id}`;
-  const { data } = usePolling<WebhookDefinition>(target, {}, POLL_MS, (signal) =>
-    request("GET", target, { signal }),
-  );
-  return <Actions actions={[data ? editing(webhook.id, data) : false, ...actions(webhook)]} />;
+  const { data } = usePolling<[WebhookDefinition, Condition]>(target, {}, POLL_MS, async (signal) => {
+    const response = await send("GET", target, { signal });
+    return [await response.json(), { "if-match": response.headers.get("etag") ?? "*" }];
+  });
+  if (!data) return null;
+  const [definition, headers] = data;
+  return <Actions actions={[editing(webhook.id, definition, headers), ...actions(webhook, headers)]} />;
 }
 
-function actions(webhook: Webhook): (Action | false)[] {
+function actions(webhook: Webhook, headers: Condition): (Action | false)[] {
   const { id, url, state } = webhook;
   const isActive = state === "active";
   const toggling: Action = {
@@ -163,18 +167,19 @@ function actions(webhook: Webhook): (Action | false)[] {
     title: "Delete this webhook?",
     description: `${url} will receive no more events, not even the pending ones. Its dead letters are removed.`,
     async run() {
-      await request("DELETE", path`v1/subscriptions/${id}`);
+      await request("DELETE", path`v1/subscriptions/${id}`, { headers });
       navigate(href(["webhooks"]));
       return "Deleted the webhook.";
     },
   };
-  const letters = deadLetterActions(request, path`v1/subscriptions/${id}/dead-letters`, url);
+  const ifUnchanged: typeof request = (method, target) => request(method, target, { headers });
+  const letters = deadLetterActions(ifUnchanged, path`v1/subscriptions/${id}/dead-letters`, url);
   const canRetry = nextAttempt(webhook) !== null;
   return [canRetry && retrying, toggling, ...(webhook.dead_letters ? letters : []), deleting];
 }
 
 const ATTEMPT_COLUMNS: Column<WebhookAttempt>[] = [
-  { title: "Time", cell: (attempt) => time(attempt.time) },
+  { title: "Time", secondary: true, cell: (attempt) => time(attempt.time) },
   { title: "Event", kind: "text", secondary: true, cell: ({ eventId }) => eventId },
   { title: "Outcome", cell: ({ outcome }) => <Status state={outcome} /> },
   { title: "Response", kind: "text", cell: ({ status, error }) => status ?? error },
@@ -197,7 +202,7 @@ function Attempts({ id }: { id: string }): JSX.Element {
           ) : (
             <Table
               label="Attempts"
-              columns={[...ATTEMPT_COLUMNS, actionColumn(({ offset }) => [resending(id, offset)])]}
+              columns={[...ATTEMPT_COLUMNS, resendColumn<WebhookAttempt>(id)]}
               rows={rows}
               rowKey={(row) => `${row.id} ${row.time}`}
             />
@@ -209,7 +214,7 @@ function Attempts({ id }: { id: string }): JSX.Element {
 }
 
 const DEAD_LETTER_COLUMNS: Column<WebhookDeadLetter>[] = [
-  { title: "Time", cell: (letter) => time(letter.time) },
+  { title: "Time", secondary: true, cell: (letter) => time(letter.time) },
   { title: "Event", kind: "text", cell: ({ event }) => event?.id },
   { title: "Type", kind: "text", secondary: true, cell: ({ event }) => event?.type },
   { title: "Topic", kind: "text", secondary: true, cell: ({ event }) => event?.framegatetopic },
@@ -229,7 +234,7 @@ function DeadLetters({ id }: { id: string }): JSX.Element {
         {({ deadLetters }) => (
           <Table
             label="Dead letters"
-            columns={[...DEAD_LETTER_COLUMNS, actionColumn(({ offset }) => [resending(id, offset)])]}
+            columns={[...DEAD_LETTER_COLUMNS, resendColumn<WebhookDeadLetter>(id)]}
             rows={[...deadLetters].reverse()}
             rowKey={(letter) => `${letter.offset} ${letter.time}`}
           />
