@@ -123,6 +123,9 @@ fn idle_webhooks_have_no_worker_and_take_under_4_kib() {
     let receiver = Receiver::start();
     let create = |name: String| subscribe(&gateway, &receiver, &name, &json!({"handshake": false}));
     create("first".to_owned());
+    for number in 0..COUNT {
+        gateway.admin().post("/topics", json!({"name": format!("t.{number}")}));
+    }
     let before = gateway.metric("framegate_allocator_live_bytes_total");
     (0..COUNT).for_each(|number| drop(create(format!("t.{number}"))));
     let each = (gateway.metric("framegate_allocator_live_bytes_total") - before) / COUNT as f64;
