@@ -117,6 +117,20 @@ async function checkTopicsAndJobs(ui, clients) {
     await ui.main.getByText("The first member of a group creates it.").waitFor();
   });
 
+  await check("a new group keeps the events for its first member, and is not created twice", async () => {
+    const fields = { "Topic or pattern": "refunds.#", Name: "books", Distribution: "ordered" };
+    await ui.go("topics?tab=groups");
+    await ui.act("New group", fields);
+    await clients.http("POST", "v1/topics/refunds.eu/events", { amount: 1 });
+    await ui.expectValue("Lag", "1");
+    await ui.go("topics?tab=groups");
+    await ui.expectRow("Consumer groups", { Group: "books", Distribution: "ordered" });
+    await ui.begin("New group", fields);
+    await ui.expectRefusal(/already exists/);
+    await clients.admin("DELETE", "topics/refunds.%23/groups/books");
+    await clients.admin("DELETE", "topics/refunds.eu");
+  });
+
   await check("one event is deleted from a topic, and then all of them", async () => {
     const history = async () =>
       (await clients.http("GET", "v1/topics/audit/history")).map(({ type }) => type);

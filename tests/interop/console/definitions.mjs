@@ -88,6 +88,17 @@ export async function checkDefinitions(ui, clients) {
     assert.doesNotMatch(await download(), /argon2/);
     assert.match(await download("Export with secrets"), /argon2/);
   });
+
+  await check("an import makes no change that its preview did not list", async () => {
+    await ui.go("definitions?tab=vhost&vhost=copy");
+    await choose(JSON.stringify({ framegate_topics: [{ name: "audit", age_ms_max: 90000 }] }));
+    await ui.expectText("No differences");
+    await clients.admin("PATCH", "topics/audit?vhost=copy", { age_ms_max: 500000 });
+    await ui.begin("Import");
+    await ui.expectRefusal(/has changed/);
+    await ui.expectText("age_ms_max: 500000 → 90000", changes(ui));
+    assert.equal((await clients.admin("GET", "topics/audit?vhost=copy")).age_ms_max, 500000);
+  });
 }
 
 /** @type {(browser: import("playwright-core").Browser, home: string) => Promise<void>} */

@@ -24,7 +24,7 @@ export async function checkScopes(ui, clients) {
       assert.deepEqual(await ui.main.getByRole("heading", { level: 2 }).allInnerTexts(), titles),
     );
 
-  await check("a new user gets the scopes that were entered, and is offered no permissions", async () => {
+  await check("a new user gets the scopes that were entered, and they can be changed, and is offered no permissions", async () => {
     const scopes = `write:topic:parcels.#\n${MARKUP_SCOPE}`;
     await ui.go("users");
     await ui.act("New user", { Name: "courier", Password: "secret", Scopes: scopes });
@@ -80,6 +80,9 @@ export async function checkScopes(ui, clients) {
     await ui.expectRow("Tokens", { Name: "scanner", Access: scopes });
     await assertLayout(ui, "token-scopes");
     assert.deepEqual(await publishStatuses(`Bearer ${token}`), [202, 403]);
+    const row = ui.rows("Tokens").filter({ hasText: "scanner" });
+    await ui.act(ui.button("Change scopes", row), { Scopes: "write:topic:letters.*" });
+    assert.deepEqual(await publishStatuses(`Bearer ${token}`), [403, 202]);
     await clients.admin("DELETE", "tokens/scanner");
     for (const topic of ["parcels.eu", "letters.eu"]) await clients.admin("DELETE", `topics/${topic}`);
   });

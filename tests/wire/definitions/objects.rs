@@ -84,7 +84,7 @@ impl<'a> Objects<'a> {
             false => segment.to_owned(),
         };
         let path = Vec::from_iter(template.split('/').map(fill)).join("/");
-        let is_global = ["setVhost", "setUser", "createToken", "rotateToken"].contains(&id);
+        let is_global = ["setVhost", "setUser", "createToken", "rotateToken", "setTokenScopes"].contains(&id);
         let query = if is_global { String::new() } else { format!("?vhost={}", encode(self.vhost)) };
         self.used.insert(id.to_owned());
         self.root.ok(&format!("{method} {path}{query}"), &body)
@@ -320,6 +320,9 @@ impl<'a> Objects<'a> {
         if n.is_multiple_of(2) {
             created = self.send("rotateToken", &[&format!("token{n}")], Value::Object(Map::new()));
         }
+        let scoped = format!("scoped{n}");
+        self.send("createToken", &[], json!({"name": scoped}));
+        self.send("setTokenScopes", &[&scoped], json!({"scopes": scopes}));
         self.logins.push((None, created["token"].as_str().expect("a secret").to_owned()));
     }
 }

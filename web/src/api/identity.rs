@@ -33,6 +33,7 @@ pub(super) fn routes() -> Router {
         .route("/tokens", get(tokens).post(create_token))
         .route("/tokens/{name}", delete(remove_token))
         .route("/tokens/{name}/rotate", post(rotate_token))
+        .route("/tokens/{name}/scopes", put(store_token_scopes))
         .route("/vhosts", get(vhosts))
         .route("/vhosts/{name}", get(show_vhost).put(store_vhost).delete(remove_vhost))
 }
@@ -427,6 +428,22 @@ async fn rotate_token(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> A
     let expires_at_ms = expires_in_ms.map(|lifetime| now_ms().saturating_add(lifetime.get()));
     let (entry, token) = admin.caller.rotate_token(&name, expires_at_ms).await?;
     Ok(Json::ok(TokenWithSecret { entry, token }))
+}
+
+/// The scopes that replace those of a token.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct TokenScopes {
+    scopes: Vec<String>,
+}
+
+async fn store_token_scopes(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
+    let TokenScopes { scopes } = body(&bytes)?;
+    let directory = admin.caller.directory()?;
+    let stored = directory.token(&name).map(|token| Access { tags: &[], scopes: &token.scopes });
+    check_access(&admin, Access { tags: &[], scopes: &scopes }, stored.unwrap_or_default())?;
+    apply(&admin, vec![Change::SetTokenScopes { name, scopes }]).await.map(|_| Json::empty())
 }
 
 async fn remove_token(admin: Admin, Path(name): Path<String>) -> ApiResult {

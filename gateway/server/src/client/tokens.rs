@@ -11,7 +11,7 @@ use super::api::with_query;
 use super::input::parse_ms;
 use super::output::Format::{Left, Time};
 use super::output::{Columns, escape};
-use super::permissions::{InitialAccess, scope_list};
+use super::permissions::{InitialAccess, check_scopes, scope_list};
 use crate::exit::{Exit, FatalError};
 
 const COLUMNS: &Columns<TokenEntry> = &[
@@ -63,6 +63,14 @@ enum Action {
         #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
         expires: Option<u64>,
     },
+    /// Replace a token's scopes. The token keeps its secret.
+    SetScopes {
+        /// Name of the token.
+        name: String,
+        /// Scopes such as 'read:topic:orders.#'; none removes all.
+        #[arg(value_name = "SCOPE")]
+        scopes: Vec<String>,
+    },
     /// Delete a token with its MQTT sessions and A2A tasks, and close its connections.
     Delete {
         /// Name of the token.
@@ -94,6 +102,12 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
             let body = without_nulls(json!({ "expires_in_ms": expires }));
             let response = admin.post(&path(&["tokens", name, "rotate"]), &body)?;
             admin.show(&response, format_secret)
+        }
+        Some(Action::SetScopes { name, scopes }) => {
+            check_scopes(scopes)?;
+            let response = admin.put(&path(&["tokens", name, "scopes"]), &json!({ "scopes": scopes }))?;
+            let change = if scopes.is_empty() { "removed all" } else { "changed the" };
+            admin.report(&response, format!("{change} scopes of token {name:?}"))
         }
         Some(Action::Delete { name, purge }) => {
             let token = with_query(&path(&["tokens", name]), &[("purge", flag(*purge))]);

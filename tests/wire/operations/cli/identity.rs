@@ -126,6 +126,24 @@ fn the_first_administrator_is_added_with_one_command() {
 }
 
 #[test]
+fn a_token_keeps_its_secret_when_its_scopes_change() {
+    let gateway = Gateway::start_with(Options::default().config(ADMIN));
+    let admin = Cli::new(&gateway).login("admin", "s3cret");
+    let secret = admin.ok("tokens create ci --scope write:topic:builds");
+    let holder = Cli::new(&gateway).env("FRAMEGATE_TOKEN", secret.trim());
+    holder.ok("pub builds 1");
+    admin.ok("tokens set-scopes ci write:topic:releases");
+    holder.fails("pub builds 1", 1, "403");
+    holder.ok("pub releases 1");
+
+    admin.fails("tokens set-scopes ci send:topic:builds", 1, "send:topic:builds");
+    admin.fails("tokens set-scopes missing write:topic:builds", 1, "missing");
+    admin.ok("tokens create old --all");
+    admin.fails("tokens set-scopes old write:topic:builds", 1, "cannot be combined");
+    holder.ok("pub releases 1");
+}
+
+#[test]
 fn a_token_works_until_it_is_deleted() {
     let gateway = Gateway::start_with(Options::default().config(ADMIN));
     let admin = Cli::new(&gateway).login("admin", "s3cret");

@@ -62,12 +62,18 @@ function Preview({ file, scope }: { file: File; scope: Scope }): JSX.Element {
     return () => pending.abort();
   }, []);
 
+  // The dialog keeps the action that opened it, so it never imports a list that arrived later.
   const importing: Action = {
     label: "Import",
     tone: "primary",
     title: `Import “${file.name}” into ${describe(scope)}?`,
     description: "This makes the listed changes. A lower limit or retention removes messages at once.",
     async run() {
+      const current = await upload(file, scope, true);
+      if (JSON.stringify(current.changes) !== JSON.stringify(report?.changes)) {
+        setReport(current);
+        throw new Error("Nothing was done: the server has changed since the preview. Check the new list, and start again.");
+      }
       setReport(await importFile(file, scope));
       return `Imported “${file.name}”.`;
     },

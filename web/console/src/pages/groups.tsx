@@ -3,6 +3,7 @@ import type { JSX } from "preact";
 import { admin, path } from "../api/client";
 import { useHistory } from "../api/history";
 import { useResource } from "../api/resource";
+import { vhost } from "../api/session";
 import type { BlockedKey, Group, GroupDeadLetter, GroupDeadLetters } from "../api/types";
 import { type Action, Actions } from "../components/action";
 import { deletion } from "../components/common-actions";
@@ -10,15 +11,17 @@ import { deadLetterActions } from "../components/dead-letter-actions";
 import type { Values } from "../components/form";
 import { HELP } from "../components/help";
 import { HistoryCharts } from "../components/history";
+import type { Report } from "../components/import-report";
 import { Card, DetailPage, Facts, Stats, Status } from "../components/layout";
 import { Link } from "../components/links";
 import { Loaded } from "../components/states";
 import { type Column, type ListProps, numeric, Table } from "../components/table";
 import { count, duration, elapsed, rate, text, time } from "../lib/format";
-import { href } from "../lib/router";
+import { href, navigate } from "../lib/router";
 import { Consumers } from "./consumers";
 
 const DEAD_LETTERS_SHOWN = 20;
+const DISTRIBUTIONS = ["balanced", "sticky", "ordered", "filtered"];
 
 export const GROUP_LIST: ListProps<Group> = {
   label: "Consumer groups",
@@ -53,6 +56,36 @@ export const GROUP_LIST: ListProps<Group> = {
     numeric("Members", "members", { secondary: true }),
     numeric("Acked", "rates.acked", { format: rate, secondary: true }),
   ],
+};
+
+export const addingGroup: Action = {
+  label: "New group",
+  title: "New consumer group",
+  description: "The group starts at the next event, and keeps its position until a member joins.",
+  submit: "Create",
+  fields: [
+    { name: "topic", label: "Topic or pattern", required: true, placeholder: "orders.#", half: true },
+    { name: "name", label: "Name", required: true, half: true },
+    { name: "distribution", label: "Distribution", options: DISTRIBUTIONS.map((name) => [name, name]) },
+    {
+      name: "filter",
+      label: "Filter",
+      placeholder: "type = 'order.paid'",
+      hint: "Optional CloudEvents SQL, for a filtered or ordered group.",
+    },
+  ],
+  async run(values) {
+    const [topic, name] = [values.text("topic"), values.text("name")];
+    const group = { topic, name, distribution: values.text("distribution"), filter: values.optional("filter") };
+    // Only definitions create a group without joining it. They would also update one that exists.
+    const send = (dry_run: boolean): Promise<Report> =>
+      admin("POST", "definitions", { params: { vhost: vhost(), dry_run }, body: { framegate_groups: [group] } });
+    const { changes } = await send(true);
+    if (!changes.some(({ action }) => action === "create")) throw new Error(`group “${name}” already exists`);
+    await send(false);
+    navigate(href(["topics", topic, "groups", name]));
+    return `Created group “${name}”.`;
+  },
 };
 
 function position(values: Values): object {

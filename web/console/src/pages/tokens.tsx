@@ -8,7 +8,7 @@ import { deletion } from "../components/common-actions";
 import { Badge } from "../components/layout";
 import type { ListProps } from "../components/table";
 import { time } from "../lib/format";
-import { accessFields, accessOf, Lines, Tags, tagsField, tagsOf } from "./access";
+import { accessFields, accessOf, Lines, scopesField, scopesOf, Tags, tagsField, tagsOf } from "./access";
 
 const DAY_MS = 86_400_000;
 const COPY_NOW = "Copy the token now. It cannot be shown again.";
@@ -65,6 +65,22 @@ function rotating(token: Token): Action {
   };
 }
 
+function changingScopes({ name, scopes }: Token): Action {
+  return {
+    label: "Change scopes",
+    title: `Scopes of “${name}”`,
+    description: "The token keeps its secret. Removing a scope closes its connections to that vhost.",
+    submit: "Save",
+    fields: [scopesField(scopes)],
+    async run(values) {
+      await admin("PUT", path`tokens/${name}/scopes`, { body: { scopes: scopesOf(values) } });
+      return "Saved the scopes.";
+    },
+  };
+}
+
+const hasPermissions = (token: Token): boolean => token.permissions.length + token.topic_permissions.length > 0;
+
 function Access({ token: { scopes = [], permissions, topic_permissions } }: { token: Token }): JSX.Element {
   const patterns = (entry: Record<string, string>) =>
     Object.entries(entry)
@@ -103,6 +119,7 @@ export const TOKEN_LIST: ListProps<Token> = {
     actionColumn((token) =>
       token.source === "stored"
         ? [
+            ...(hasPermissions(token) ? [] : [changingScopes(token)]),
             rotating(token),
             deletion({
               noun: "token",

@@ -4,7 +4,7 @@ import { admin, path } from "../api/client";
 import { useHistory } from "../api/history";
 import { useResource } from "../api/resource";
 import type { Topic } from "../api/types";
-import { type Action, ActionButton, Actions } from "../components/action";
+import { type Action, Actions } from "../components/action";
 import { deletion, publishing, removingEvents } from "../components/common-actions";
 import type { Field } from "../components/form";
 import { HistoryCharts } from "../components/history";
@@ -14,7 +14,7 @@ import { type Column, Filter, List, numeric, SubList } from "../components/table
 import { bytes, count, duration, elapsed, rate } from "../lib/format";
 import { href, navigate, useLocation } from "../lib/router";
 import { Subscribers } from "./connections";
-import { GROUP_LIST } from "./groups";
+import { addingGroup, GROUP_LIST } from "./groups";
 import { Messages, MESSAGES_PER_PAGE } from "./messages";
 import { Losses } from "./problems";
 import { RetainedMessages } from "./retained";
@@ -106,7 +106,7 @@ export function TopicsPage(): JSX.Element {
   const { query } = useLocation();
   const tab = useTab(LIST_TABS);
   return (
-    <Page title="Topics" actions={<ActionButton action={declaring} />}>
+    <Page title="Topics" actions={<Actions actions={[tab === "groups" && addingGroup, declaring]} />}>
       <Tabs tabs={LIST_TABS} />
       {tab === "groups" && <List key="groups" {...GROUP_LIST} />}
       {tab === "retained" && <RetainedMessages />}

@@ -198,6 +198,7 @@ const OPERATIONS: &[Row] = {
     ("POST /tokens", "createToken", "Create a token", "vhost", "NewToken", Created("TokenWithSecret")),
     ("POST /tokens/{name}/rotate", "rotateToken", "Replace a token's secret",
         "", "TokenRotation", Ok("TokenWithSecret")),
+    ("PUT /tokens/{name}/scopes", "setTokenScopes", "Replace a token's scopes", "", "TokenScopes", Ok("Empty")),
     ("DELETE /tokens/{name}", "deleteToken", "Delete a token", "purge", "", Ok("Empty")),
     ("GET /vhosts", "listVhosts", "List the vhosts", "etags", "", Page("vhosts", "Vhost")),
     ("GET /vhosts/{name}", "getVhost", "Show a vhost", "", "", Ok("Vhost")),

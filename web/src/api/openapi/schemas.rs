@@ -57,6 +57,7 @@ const REQUESTS: &[AddType] = types![
     identity::UserBody,
     identity::TokenBody,
     identity::TokenRotation,
+    identity::TokenScopes,
     identity::VhostBody,
     identity::KeyPatterns,
     input::QueueBody,
