@@ -81,7 +81,7 @@ fn an_import_updates_in_place_what_its_dry_run_has_listed() {
             "job queue jobs, rate none {max:1,per_ms:5}",
         ),
         ("/framegate_job_queues/0/paused", json!(false), "job queue jobs, paused true false"),
-        ("/framegate_schedules/0/job/data", json!("2"), "schedule daily, job.data 1 2"),
+        ("/framegate_schedules/0/job/data", json!("2"), "schedule daily, job.data *** ***"),
         ("/framegate_routes/0/to", json!("queue:other"), "route r, to queue:q queue:other"),
         ("/framegate_routes/1/to_url", json!(url), "route far, to_url *** ***"),
     ] {
@@ -138,6 +138,11 @@ fn an_entry_that_cannot_be_applied_fails_the_import_before_any_change() {
         ("/framegate_schedules/0/cron", json!("@daily"), "expected either cron"),
         ("/framegate_schedules/0/every_ms", json!(0), "schedule 'daily' in vhost '/': invalid"),
         ("/framegate_schedules/0/job/data", json!("{"), "invalid job.data"),
+        (
+            "/framegate_schedules",
+            json!([{"name": "new", "queue": "jobs", "every_ms": 1000, "job": {"data": "***"}}]),
+            "the file omits job.data",
+        ),
         ("/framegate_schedules", twice, "defines it twice"),
         ("/framegate_routes/0/from", json!("exchange:gone"), "exchange 'gone' does not exist"),
         ("/framegate_routes/0/to_vhost", json!("gone"), "vhost 'gone' does not exist"),

@@ -15,7 +15,7 @@ fn a_webhook_of_an_imported_token_delivers_after_a_start_and_keeps_its_secrets_t
     let source = start();
     let token = admin(&source).post("/tokens", json!({"name": "app", "scopes": ["read:topic:t@billing"]}));
     let webhook = json!({
-        "id": "w", "config": {"topic": "t"}, "sink": receiver.url(), "secret": SECRET,
+        "id": "w", "config": {"topic": "t"}, "sink": format!("{}?key=hidden", receiver.url()), "secret": SECRET,
         "sinkcredential": {"credentialtype": "ACCESSTOKEN", "accesstoken": "hidden"},
     });
     source
@@ -28,6 +28,7 @@ fn a_webhook_of_an_imported_token_delivers_after_a_start_and_keeps_its_secrets_t
     let copy = Gateway::start_with(Options { args, ..Options::default().config(CONFIG) });
 
     let mut public = admin(&source).get("/definitions");
+    assert!(!public.to_string().contains("hidden"), "{public}");
     public["framegate_webhooks"][0]["maxInflight"] = 3.into();
     let changes = admin(&copy).post("/definitions", public.clone())["changes"].take();
     assert_eq!(column(&changes, "name"), json!(["w"]));
@@ -51,6 +52,7 @@ fn a_webhook_of_an_imported_token_delivers_after_a_start_and_keeps_its_secrets_t
             "omits protocolsettings/headers/x-key",
         ),
         (edited("config", json!({"topic": "u"})), r#"cannot change config.topic from "t" to "u""#),
+        (edited("sink", json!("http://127.0.0.1:1/other?***")), "the file omits sink"),
         (edited("owner", json!("root")), "cannot change owner"),
         (edited("maxInflite", json!(1)), "unknown field `maxInflite`"),
     ] {

@@ -132,8 +132,8 @@ export function DefinitionsPage(): JSX.Element {
             {scope === null
               ? "Users, tokens, permissions and vhosts, with everything that is configured in them."
               : `Everything that is configured in ${describe(scope)}.`}{" "}
-            To create users, tokens, webhooks and relays on another server, export their secrets too, and keep the
-            file private. Only a backup has messages.
+            To create users, tokens, webhooks, schedules and relays on another server, export their secrets too, and keep
+            the file private. Only a backup has messages.
           </p>
           <div class="row">
             <ActionButton action={exporting(scope, false)} />

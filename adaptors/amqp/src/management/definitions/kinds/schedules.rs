@@ -17,11 +17,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{Kind, Scope};
-use crate::management::definitions::{BATCH_SIZE, is_reserved, read_entry};
+use crate::management::definitions::{BATCH_SIZE, OMITTED, is_reserved, missing_secret, read_entry};
 
 pub(super) struct Schedule {
     name: String,
     what: NewSchedule,
+    /// The job of an entry that omits its data, until the data is taken from the stored schedule.
+    without_data: Option<Job>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -190,12 +192,13 @@ impl Kind for Schedule {
             timezone,
             every_ms,
             runs_max,
-            job,
+            mut job,
             needs_both_days,
             overlap,
             catch_up,
             needs_worker,
         } = read_entry(entry)?;
+        let omits_data = job.data_base64.is_none() && job.data.take_if(|data| data == OMITTED).is_some();
         let timing = match (cron, every_ms) {
             (Some(cron), None) => {
                 Timing::Pattern { text: cron.into(), zone: timezone.map(Into::into), needs_both_days }
@@ -221,10 +224,10 @@ impl Kind for Schedule {
             skips_missed: !catch_up,
             needs_worker,
         };
-        Ok(Self { name, what })
+        Ok(Self { name, what, without_data: omits_data.then_some(job) })
     }
 
-    fn to_json(&self, _: bool) -> Value {
+    fn to_json(&self, has_secrets: bool) -> Value {
         let NewSchedule { queue, frame, delay_ms, options, timing, runs_max, skips_missed, needs_worker } =
             &self.what;
         let (cron, timezone, needs_both_days, every_ms) = match timing {
@@ -233,7 +236,12 @@ impl Kind for Schedule {
                 (Some(text.to_string()), zone.as_deref().map(str::to_owned), *needs_both_days, None)
             }
         };
-        let text = std::str::from_utf8(frame.data()).ok();
+        // The data is a message's content, which an administrator may not be allowed to read.
+        let text = if has_secrets || frame.data().is_empty() {
+            std::str::from_utf8(frame.data()).ok().filter(|text| *text != OMITTED)
+        } else {
+            Some(OMITTED)
+        };
         let own_key =
             options.unique.as_ref().filter(|unique| **unique != JobUnique::for_schedule(&self.name));
         let job = Job {
@@ -270,17 +278,21 @@ impl Kind for Schedule {
 
     async fn list(scope: Scope<'_>) -> Result<Vec<Self>, Error> {
         match scope.call_jobs(JobRequest::Schedules(None)).await? {
-            JobReply::Schedules(schedules) => Ok(Vec::from_iter(
-                schedules
-                    .iter()
-                    .map(|stored| Self { name: stored.name.to_string(), what: stored.what.clone() }),
-            )),
+            JobReply::Schedules(schedules) => Ok(Vec::from_iter(schedules.iter().map(|stored| Self {
+                name: stored.name.to_string(),
+                what: stored.what.clone(),
+                without_data: None,
+            }))),
             other => Err(Error::unexpected(&Reply::Job(other))),
         }
     }
 
     fn resolve(&mut self, current: Option<&Self>, _: Scope<'_>) -> Result<(), String> {
         let what = &mut self.what;
+        if let Some(job) = self.without_data.take() {
+            let stored = current.ok_or_else(|| missing_secret("job.data"))?.what.frame.data();
+            what.frame = Job { data_base64: Some(STANDARD.encode(stored)), ..job }.frame()?;
+        }
         if let Some(current) = current {
             what.timing.inherit_day_rule(&current.what.timing);
         }
@@ -306,7 +318,7 @@ impl Kind for Schedule {
 
     async fn put_all(changed: Vec<Self>, scope: Scope<'_>) -> Result<(), Error> {
         for batch in changed.chunks(BATCH_SIZE) {
-            let requests = batch.iter().map(|Self { name, what }| JobRequest::Schedule {
+            let requests = batch.iter().map(|Self { name, what, .. }| JobRequest::Schedule {
                 name: name.as_str().into(),
                 what: Box::new(what.clone()),
                 at_once: false,

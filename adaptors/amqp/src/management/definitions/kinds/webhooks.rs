@@ -22,6 +22,12 @@ fn secrets(subscription: &Value) -> Vec<String> {
     SECRETS.into_iter().map(str::to_owned).chain(headers).collect()
 }
 
+/// Hides the query of a receiver's URL, which often carries an access key.
+fn concealed_sink(subscription: &Value) -> Option<Value> {
+    let (address, _) = subscription["sink"].as_str()?.split_once('?')?;
+    Some(format!("{address}?{OMITTED}").into())
+}
+
 fn service(scope: Scope<'_>) -> Result<Arc<dyn DefinedWebhooks>, String> {
     scope
         .shard
@@ -43,7 +49,13 @@ impl Kind for Webhook {
 
     fn to_json(&self, has_secrets: bool) -> Value {
         let mut entry = json!(self.0);
-        for pointer in if has_secrets { Vec::new() } else { secrets(&entry) } {
+        if has_secrets {
+            return entry;
+        }
+        if let Some(sink) = concealed_sink(&entry) {
+            entry["sink"] = sink;
+        }
+        for pointer in secrets(&entry) {
             if let Some(secret) = entry.pointer_mut(&pointer) {
                 *secret = OMITTED.into();
             }
@@ -78,6 +90,12 @@ impl Kind for Webhook {
             if let Some(secret) = subscription.pointer_mut(&pointer).filter(|secret| **secret == OMITTED) {
                 secret.clone_from(stored.pointer(&pointer).ok_or_else(|| missing_secret(&pointer[1..]))?);
             }
+        }
+        if let Some(sink) = concealed_sink(&subscription).filter(|sink| *sink == subscription["sink"]) {
+            if concealed_sink(&stored) != Some(sink) {
+                return Err(missing_secret("sink"));
+            }
+            subscription["sink"].clone_from(&stored["sink"]);
         }
         entry.subscription = subscription.as_object().cloned().unwrap_or_default();
         entry.is_disabled = current.is_some_and(|current| current.is_disabled);
