@@ -140,7 +140,7 @@ fn an_entry_that_cannot_be_applied_fails_the_import_before_any_change() {
         ("/framegate_schedules/0/job/data", json!("{"), "invalid job.data"),
         (
             "/framegate_schedules",
-            json!([{"name": "new", "queue": "jobs", "every_ms": 1000, "job": {"data": "***"}}]),
+            json!([{"vhost": "/", "name": "new", "queue": "jobs", "every_ms": 1000, "job": {"data": "***"}}]),
             "the file omits job.data",
         ),
         ("/framegate_schedules", twice, "defines it twice"),
