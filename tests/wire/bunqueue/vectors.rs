@@ -242,10 +242,6 @@ fn schedules() {
                 wait_until("the start of a period", || (now_ms() % 10_000.0 < 3000.0).then_some(()));
             }
             "cron_list" => wait_for_cron("now", |reply| *reply.get("cron").get("executions") == 1.into()),
-            // The second run counts towards the limit although the first job is still active.
-            "cron_get_fast_while_first_active" => {
-                wait_for_cron("fast", |reply| *reply.get("ok") == false.into());
-            }
             _ => {}
         }
     };
@@ -258,6 +254,8 @@ fn schedules() {
         "pull_immediate_cron_job" => {
             Some(Deviation::Except(&["createdAt", "runAt", "lastHeartbeat", "timestamp"]))
         }
+        // A run that is skipped while the first job is active does not count towards the limit.
+        "cron_get_fast_while_first_active" => Some(Deviation::Success),
         "cron_bad_timezone" => {
             Some(Deviation::Error("Invalid cron expression: unknown time zone 'Mars/Base'"))
         }

@@ -24,7 +24,8 @@ fn vhost_selects_the_vhost_of_requests_streams_and_websockets() {
 
     assert_eq!(gateway.http().open_bytes("POST /v1/topics/x/events?vhost=nope", b"").status, 404);
     assert_eq!(gateway.http().open_bytes("POST /v1/topics/x/events?vhost=", b"").status, 400);
-    assert_eq!(gateway.http().open_bytes("GET /v1/subscriptions?vhost=shop", b"").status, 400);
+    assert_eq!(gateway.http().open_bytes("GET /v1/subscriptions?vhost=nope", b"").status, 404);
+    assert_eq!(gateway.http().open_bytes("GET /v1/subscriptions?vhost=shop", b"").status, 200);
     assert_eq!(gateway.http().open_bytes("GET /v1/subscriptions?vhost=%2F", b"").status, 200);
 }
 
