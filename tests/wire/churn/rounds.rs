@@ -32,10 +32,20 @@ pub(super) fn start(options: Options) -> Gateway {
 }
 
 /// Fills the table of charts, so that busy objects only replace others in it.
+///
+/// The charts need data, because empty ones are smaller, and a slow round replaces more of them than a fast one.
 pub(super) fn fill_charts(gateway: &Gateway) {
-    for name in names(0..CHARTS_MAX).map(|name| format!("chart-{name}")) {
+    let names = Vec::from_iter(names(0..CHARTS_MAX).map(|name| format!("chart-{name}")));
+    for name in &names {
         gateway.admin().post("/topics", json!({"name": name}));
         gateway.admin().get(&format!("/topics/{name}/history"));
+    }
+    wait_for_sample(gateway);
+    for name in &names {
+        gateway.http().publish_json(name, &json!(1)).expect_success();
+    }
+    wait_for_sample(gateway);
+    for name in &names {
         gateway.admin().delete(&format!("/topics/{name}"));
     }
 }
