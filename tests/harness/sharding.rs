@@ -163,8 +163,9 @@ fn check_requests(gateway: &Gateway, topic: &str) {
         assert_eq!(ws.message()["id"], id);
     }
     assert_eq!(gateway.admin().fetch("/queues?vhost=nope").status, 404);
+    assert_eq!(gateway.http().fetch("/v1/subscriptions?vhost=billing").status, 200);
+    assert_eq!(gateway.http().fetch("/v1/subscriptions?vhost=nope").status, 404);
     // Routes that are bound to the listener's vhost answer as they do with one shard.
-    assert_eq!(gateway.http().fetch("/v1/subscriptions?vhost=billing").status, 400);
     assert!(gateway.admin().fetch("/views?vhost=billing").json()["a2a"].is_object());
     assert_eq!(
         gateway.http().fetch("/.well-known/agent-card.json?vhost=billing").text(),

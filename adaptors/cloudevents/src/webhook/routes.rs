@@ -67,7 +67,11 @@ async fn dispatch(context: Arc<Context>, vhosts: &Vhosts, request: Request) -> R
     }
     route.check_query(&query)?;
     let body = route.read_body(&context, &head.headers, body, WEBHOOK_BYTES_MAX).await?;
-    let webhooks = vhosts.service(&vhost).ok_or_else(not_found)?;
+    let webhooks = vhosts.service(&vhost).ok_or_else(|| match client {
+        Some(_) => Problem::new(404, "not_found", format!("vhost '{vhost}' not found")),
+        // A request without a login must not learn which vhosts exist.
+        None => not_found(),
+    })?;
     webhooks.wait_until_loaded().await?;
     let listener = context.http.vhost.clone();
     let routes = Routes { context: Arc::clone(&webhooks.dispatcher().context), listener, webhooks };
