@@ -14,7 +14,7 @@ use crate::types::ids::{ConnectionId, ConsumerId, Offset, RequestId, Seq};
 use crate::types::job_report::JobReport;
 use crate::types::name::Name;
 use crate::types::request::{
-    Effect, Lease, Outcome, Publish, PublishKind, Published, Reply, Request, Settle,
+    Answer, Effect, Lease, Outcome, Publish, PublishKind, Published, Reply, Request, Settle,
 };
 
 /// The bytes of `frame()`, for which the tables have an `F`.
@@ -45,12 +45,16 @@ fn frame() -> Frame {
 
 #[track_caller]
 fn check_requests(requests: &[Request], expected: &str) {
+    assert_same(&received(requests, expected).as_slice(), &requests);
+}
+
+/// Checks the encoding of requests, and returns them as the owner receives them.
+#[track_caller]
+fn received(requests: &[Request], expected: &str) -> Vec<Request> {
     let calls = requests.iter().map(|request| Call::new(request.clone()).expect("unsupported request"));
     let message = ToOwner::Submit(Calls((1..).map(RequestId).zip(calls).collect()));
     let ToOwner::Submit(Calls(calls)) = round_trip(&message, expected) else { panic!("{expected}") };
-    let decoded: Vec<_> =
-        calls.into_iter().map(|(_, call)| call.into_request(&|_| None).expect("refused")).collect();
-    assert_same(&decoded.as_slice(), &requests);
+    calls.into_iter().map(|(_, call)| call.into_request(&|_| None).expect("refused")).collect()
 }
 
 #[test]
@@ -85,10 +89,14 @@ fn publishes_keep_their_encoding() {
     ] {
         check_requests(&[Request::Publish(publish)], expected);
     }
-    check_requests(
-        &[Request::Atomic([queue(), topic().into_ephemeral()].map(Request::Publish).into())],
+    let batch = || [queue(), topic().into_ephemeral()];
+    let decoded = received(
+        &[Request::Atomic(batch().map(Request::Publish).into())],
         "0702010101020001017100000100000000000000000000F0d616d712e657068656d6572616c01017400010000020001000000000000F",
     );
+    // The link cannot ask for the position of a refused part, so the owner always reports it.
+    let parts = batch().map(|publish| Request::Publish(Publish { answer: Answer::Part, ..publish }));
+    assert_same(&decoded, &vec![Request::Atomic(parts.into())]);
 }
 
 #[test]
