@@ -309,7 +309,7 @@ fn erase_topics() -> Operation {
     let erased = closed(&["topics", "events"], json!({"topics": count, "events": count}));
     Operation::new("eraseTopics", "Erases and deletes the topics that match a pattern")
         .description("Needs `configure` on every topic that the pattern can match. Also removes the retained messages, and the copies and dead letters that groups, webhooks, routes and sessions keep.")
-        .required_query("pattern", "A topic pattern, such as `tenants.acme.#`", schemas::name())
+        .required_query("pattern", "A topic pattern, such as `tenants.acme.#`", schemas::pattern())
         .response(200, "The numbers of deleted topics and of their events", [(JSON, erased)])
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404])
