@@ -100,7 +100,13 @@ def replayed(query):
         query["until"] = "latest"
 
 
+def erased(query):
+    """The limit on a pattern counts bytes, whereas `maxLength` counts characters."""
+    query["pattern"] = str(query.get("pattern")).encode()[:255].decode(errors="ignore")
+
+
 TOGETHER = {
+    "eraseTopics": erased,
     "replaySubscription": replayed,
     "stream": stream,
     "streamHead": stream,
