@@ -101,8 +101,9 @@ def replayed(query):
 
 
 def erased(query):
-    """The limit on a pattern counts bytes, whereas `maxLength` counts characters."""
-    query["pattern"] = str(query.get("pattern")).encode()[:255].decode(errors="ignore")
+    """The limit on a pattern counts bytes, and a final dot is refused as the sign of an unescaped `#`."""
+    pattern = str(query.get("pattern")).encode()[:254].decode(errors="ignore")
+    query["pattern"] = f"{pattern}#" if pattern.endswith(".") else pattern
 
 
 TOGETHER = {
