@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use harness::gateway::run;
 use harness::{Gateway, Options, wait_until};
-use rustls::HandshakeKind;
+use rustls::{ClientConfig, HandshakeKind};
 
+use crate::operations::identity::reload;
 use crate::tls::authority::{
     Authority, CertificateFiles, NUMERIC_STRING, PSEUDONYM, UTF8_STRING, X121_ADDRESS, client_config,
     connect, connect_with, log_in, read_method, tls_setting, write_pem,
@@ -65,6 +66,38 @@ fn client_certificate_authenticates_its_subject() {
     });
 }
 
+/// Connects to an AMQP listener, and returns whether that resumed a session.
+fn is_resumed(address: &str, config: &Arc<ClientConfig>) -> bool {
+    let mut stream = connect_with(address, Arc::clone(config));
+    stream.write_all(b"AMQP\0\0\x09\x01").expect("write");
+    // Session tickets precede the server's first frame.
+    read_method(&mut stream);
+    stream.conn.handshake_kind() == Some(HandshakeKind::Resumed)
+}
+
+#[test]
+fn sessions_outlast_other_clients_and_reloads_until_the_certificates_change() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let authority = Authority::new(dir.path(), "ours");
+    let [first, second] = ["first", "second"].map(|name| authority.certify(name));
+    let settings =
+        |server| format!("[listeners.amqps]\naddr = '127.0.0.1:0'\ntls = {}\n", tls_setting(server, None));
+    let gateway = Gateway::start_with(Options::default().config(&settings(&first)));
+    let address = gateway.address("amqps");
+    let config = client_config(&authority, None);
+    assert!(!is_resumed(&address, &config));
+    // Their sessions exceed the server's cache.
+    for _ in 0..300 {
+        assert!(!is_resumed(&address, &client_config(&authority, None)));
+    }
+    assert!(is_resumed(&address, &config));
+
+    for (server, expected) in [(&first, [true, true]), (&second, [false, true])] {
+        assert!(reload(&gateway, &settings(server)).contains("reloaded"));
+        assert_eq!([(); 2].map(|()| is_resumed(&address, &config)), expected, "{:?}", server.certificate);
+    }
+}
+
 #[test]
 fn sessions_are_resumed_only_without_client_certificates() {
     let dir = tempfile::tempdir().expect("temporary directory");
@@ -77,15 +110,10 @@ fn sessions_are_resumed_only_without_client_certificates() {
             "[[auth.users]]\nname = 'shop'\npassword = 'secret'\npermissions = [{{ vhost = '/' }}]\n\
              [listeners.amqps]\naddr = '127.0.0.1:0'\ntls = {tls}\n"
         )));
+        let address = gateway.address("amqps");
         let config = client_config(&authority, Some(&client));
-        let resumed = [(); 2].map(|()| {
-            let mut stream = connect_with(&gateway.address("amqps"), Arc::clone(&config));
-            stream.write_all(b"AMQP\0\0\x09\x01").expect("write");
-            // Session tickets precede the server's first frame.
-            read_method(&mut stream);
-            stream.conn.handshake_kind() == Some(HandshakeKind::Resumed)
-        });
-        assert_eq!(resumed, [false, clients.is_none()], "client authority: {clients:?}");
+        assert!(!is_resumed(&address, &config));
+        assert_eq!(is_resumed(&address, &config), clients.is_none(), "client authority: {clients:?}");
     }
 }
 

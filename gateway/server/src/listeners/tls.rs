@@ -1,7 +1,8 @@
 //! TLS termination for a listener: loads its certificates and limits the duration and number of handshakes.
 //!
-//! A listener that requires client certificates resumes no sessions, so that every new connection has its certificate
-//! verified.
+//! Clients resume their sessions with tickets, for which the server keeps no state. The keys of the tickets exist only in
+//! memory, and rustls replaces them every six hours. A resumed session checks no certificate, so a new certificate gets new
+//! keys, and a listener that requires client certificates resumes no sessions.
 
 use std::fmt::Display;
 use std::io;
@@ -11,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use rustls::crypto::aws_lc_rs::Ticketer;
+use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
@@ -51,6 +54,7 @@ struct Shared {
 /// What a listener has read from its certificate and key files.
 pub(crate) struct TlsConfig {
     server: Arc<ServerConfig>,
+    chain: Vec<CertificateDer<'static>>,
     expiry: Option<jiff::Timestamp>,
 }
 
@@ -74,7 +78,7 @@ impl Tls {
         Ok(Self(Arc::new(Shared {
             listener,
             protocols,
-            config: ArcSwap::from_pointee(server_config(listener, section, protocols, origins)?),
+            config: ArcSwap::from_pointee(server_config(listener, section, protocols, origins, None)?),
             client_name: section.client_name,
             users: Arc::clone(users),
             permits: Semaphore::new(HANDSHAKES_MAX),
@@ -84,7 +88,7 @@ impl Tls {
 
     /// Reads the files of `section` for [`replace`](Self::replace). Blocks.
     pub(crate) fn load(&self, section: &TlsSection, origins: &Origins) -> Result<TlsConfig, ConfigError> {
-        server_config(self.0.listener, section, self.0.protocols, origins)
+        server_config(self.0.listener, section, self.0.protocols, origins, Some(&self.0.config.load_full()))
     }
 
     /// Uses `config` for new connections.
@@ -141,11 +145,13 @@ fn explain_handshake_error(error: io::Error) -> io::Error {
     error
 }
 
+/// The tickets of `previous` stay valid if the certificates are the same.
 fn server_config(
     listener: &str,
     section: &TlsSection,
     protocols: &[&str],
     origins: &Origins,
+    previous: Option<&TlsConfig>,
 ) -> Result<TlsConfig, ConfigError> {
     let file_error = |key: &str, file: &Path, reason: &dyn Display| {
         let path = format!("{:?}", file.display().to_string());
@@ -181,7 +187,7 @@ fn server_config(
         }
     };
     let expiry = chain.iter().filter_map(|certificate| subject::expiry(certificate)).min();
-    let mut config = builder.with_single_cert(chain, key).map_err(|error| match error {
+    let mut config = builder.with_single_cert(chain.clone(), key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             file_error("key_file", &section.key_file, &format!("does not match certificate_file: {error}"))
         }
@@ -194,9 +200,19 @@ fn server_config(
         // A resumed session does not verify its certificate again, and can be renewed after that has expired.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
+    } else if let Some(previous) = previous.filter(|old| old.chain == chain) {
+        config.ticketer = Arc::clone(&previous.server.ticketer);
+    } else {
+        config.ticketer = Ticketer::new().map_err(|error| {
+            file_error(
+                "key_file",
+                &section.key_file,
+                &format!("cannot create keys for session tickets: {error}"),
+            )
+        })?;
     }
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-    Ok(TlsConfig { server: Arc::new(config), expiry })
+    Ok(TlsConfig { server: Arc::new(config), chain, expiry })
 }
 
 #[cfg(test)]
@@ -219,7 +235,11 @@ mod tests {
         Tls(Arc::new(Shared {
             listener: "toy",
             protocols: &[],
-            config: ArcSwap::from_pointee(TlsConfig { server: Arc::new(config), expiry: None }),
+            config: ArcSwap::from_pointee(TlsConfig {
+                server: Arc::new(config),
+                chain: Vec::new(),
+                expiry: None,
+            }),
             client_name: ClientName::default(),
             users: Arc::new(Logins::new(no_users, None)),
             permits: Semaphore::new(permits),
