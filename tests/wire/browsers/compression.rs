@@ -78,14 +78,7 @@ impl Client {
     /// Returns the next message, and its size on the wire if it was compressed.
     fn message(&mut self) -> (Value, Option<usize>) {
         let (first, payload) = self.frame();
-        assert_eq!(first & !COMPRESSED, FINAL | TEXT, "{payload:?}");
-        if first & COMPRESSED == 0 {
-            return (serde_json::from_slice(&payload).expect("JSON"), None);
-        }
-        let mut decoder = DeflateDecoder::new(Vec::new());
-        decoder.write_all(&[&payload[..], &TRAILER].concat()).expect("valid data");
-        decoder.flush().expect("valid data");
-        (serde_json::from_slice(decoder.get_ref()).expect("JSON"), Some(payload.len()))
+        (decode(first, &payload), (first & COMPRESSED != 0).then_some(payload.len()))
     }
 
     fn close_code(&mut self) -> u16 {
@@ -94,6 +87,18 @@ impl Client {
             .expect("a close frame");
         u16::from_be_bytes([payload[0], payload[1]])
     }
+}
+
+/// Parses a text message.
+fn decode(first: u8, payload: &[u8]) -> Value {
+    assert_eq!(first & !COMPRESSED, FINAL | TEXT, "{payload:?}");
+    if first & COMPRESSED == 0 {
+        return serde_json::from_slice(payload).expect("JSON");
+    }
+    let mut decoder = DeflateDecoder::new(Vec::new());
+    decoder.write_all(&[payload, &TRAILER].concat()).expect("valid data");
+    decoder.flush().expect("valid data");
+    serde_json::from_slice(decoder.get_ref()).expect("JSON")
 }
 
 fn compress(data: &[u8]) -> Vec<u8> {
@@ -158,6 +163,67 @@ fn compressed_and_plain_messages_arrive_whole_in_both_directions() {
         assert!(compressed_bytes.is_some_and(|bytes| bytes < text.len()), "{compressed_bytes:?}");
         assert_eq!(plain.message()["event"]["data"], **text);
     }
+}
+
+#[test]
+fn subscribers_share_the_compressed_event_but_not_their_headers() {
+    let gateway = Gateway::start_with(Options::default().config(ENABLED));
+    let forms = [
+        ("a", "structured", "json"),
+        ("other", "structured", "json"),
+        ("c", "data", "json"),
+        ("d", "data", "json"),
+    ];
+    let forms = [&forms[..], &[("e", "structured", "original"), ("f", "data", "original")]].concat();
+    let subscribe = |&(sub, encoding, accept): &(&str, &str, &str)| {
+        let op = json!({"op": "subscribe", "id": 1, "sub": sub, "topic": "room", "encoding": encoding, "accept": accept});
+        let mut client = Client::connect(&gateway, BROWSER_OFFER);
+        client.send(FINAL | TEXT, op.to_string().as_bytes());
+        assert_eq!(client.message().0["op"], "ok");
+        let mut plain = Ws::connect(&gateway.address("http"));
+        assert_eq!(plain.call(op)["op"], "ok");
+        (client, plain)
+    };
+    let mut subscribers: Vec<_> = forms.iter().map(subscribe).collect();
+    // A batch fills the socket's buffer, so that its later events wait. The data of the last differs with `accept`.
+    let texts =
+        [String::new(), "small".to_owned(), "é".repeat(300), numbers(60_000), numbers(30_000), numbers(900)];
+    let event = |text: &String| match text.as_str() {
+        "" => json!({"type": "t"}),
+        text => json!({"type": "t", "data": text}),
+    };
+    let mut events: Vec<_> = texts.iter().map(event).collect();
+    let form = format!("text={}", "x".repeat(1000));
+    events.push(json!({"type": "t", "datacontenttype": "application/x-www-form-urlencoded", "data": form}));
+    let publisher = gateway.http().header("Content-Type", "application/cloudevents-batch+json");
+    publisher.send_text("POST /v1/topics/room/events", &json!(events).to_string()).expect_status(202);
+
+    let mut payloads = Vec::new();
+    for (client, plain) in &mut subscribers {
+        for index in 0..events.len() {
+            let (first, payload) = client.frame();
+            let message = plain.message();
+            assert_eq!(decode(first, &payload), message);
+            if let Some(text) = texts.get(index).filter(|text| !text.is_empty()) {
+                assert_eq!(message.get("event").unwrap_or(&message)["data"], **text);
+            }
+            if index >= 2 {
+                assert!(
+                    first & COMPRESSED != 0 && payload.len() < message.to_string().len(),
+                    "event {index}"
+                );
+            }
+            if index == 3 {
+                payloads.push(payload);
+            }
+        }
+    }
+    // The headers differ in length, which would shift the output of separate compressions.
+    for pair in [&payloads[..2], &payloads[2..4]] {
+        let [first, second] = [0, 1].map(|index| &pair[index][pair[index].len() - (pair[0].len() - 200)..]);
+        assert!(first == second, "the subscribers got different blocks");
+    }
+    assert_eq!(gateway.metric("framegate_cloudevents_ws_encoded_total") as usize, 4 * events.len());
 }
 
 /// Encodes data as a final block without compression.

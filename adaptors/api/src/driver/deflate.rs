@@ -1,13 +1,13 @@
 //! WebSocket compression (`permessage-deflate`, RFC 7692).
 //!
-//! Each message is compressed on its own, so an idle connection holds no compression state.
+//! Each message is compressed on its own, so an idle connection holds no compression state. A topic's event is
+//! compressed once, and [`Frames`](super::frames::Frames) splices the result into each subscriber's message.
 
+use std::cell::Cell;
 use std::io;
-use std::sync::Mutex;
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
-use framegate_broker::lock::LockExt as _;
 use tungstenite::Error;
 use tungstenite::error::CapacityError;
 
@@ -65,30 +65,32 @@ fn accept(offer: &str) -> Option<&'static str> {
     })
 }
 
-/// A server's idle compressors, which are expensive to create. There is at most one for each thread.
-#[derive(Default)]
-pub(super) struct Compressors(Mutex<Vec<Compress>>);
+thread_local! {
+    /// A compressor is expensive to create, so each thread keeps one.
+    static COMPRESSOR: Cell<Option<Compress>> = const { Cell::new(None) };
+}
 
-impl Compressors {
-    /// Returns the compressed message, or `None` if it should be sent as it is.
-    pub(super) fn compress(&self, message: &[u8]) -> Option<Vec<u8>> {
-        if message.len() < COMPRESSED_BYTES_MIN {
-            return None;
-        }
-        let idle = || self.0.locked();
-        let reused = idle().pop();
-        let mut compressor = reused.unwrap_or_else(|| Compress::new(Compression::fast(), false));
-        let mut output = Vec::with_capacity(message.len());
-        let result = compressor.compress_vec(message, &mut output, FlushCompress::Sync);
-        // A full buffer means that the output is incomplete, or no smaller than the message.
-        let is_complete =
-            result.is_ok() && compressor.total_in() == message.len() as u64 && output.len() < message.len();
-        compressor.reset();
-        idle().push(compressor);
-        let len = output.strip_suffix(&TRAILER).filter(|_| is_complete)?.len();
-        output.truncate(len);
-        Some(output)
+/// Returns deflate blocks that end at a byte boundary, or `None` if `data` should be sent as it is.
+pub(super) fn compress_part(data: &[u8]) -> Option<Vec<u8>> {
+    if data.len() < COMPRESSED_BYTES_MIN {
+        return None;
     }
+    let mut compressor = COMPRESSOR.take().unwrap_or_else(|| Compress::new(Compression::fast(), false));
+    let mut output = Vec::with_capacity(data.len());
+    let result = compressor.compress_vec(data, &mut output, FlushCompress::Sync);
+    // A full buffer means that the output is incomplete, or no smaller than the input.
+    let is_complete =
+        result.is_ok() && compressor.total_in() == data.len() as u64 && output.len() < data.len();
+    compressor.reset();
+    COMPRESSOR.set(Some(compressor));
+    (is_complete && output.ends_with(&TRAILER)).then_some(output)
+}
+
+/// Returns the compressed message, or `None` if it should be sent as it is.
+pub(super) fn compress(message: &[u8]) -> Option<Vec<u8>> {
+    let mut output = compress_part(message)?;
+    output.truncate(output.len() - TRAILER.len());
+    Some(output)
 }
 
 #[derive(Debug, thiserror::Error)]

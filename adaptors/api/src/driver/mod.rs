@@ -23,6 +23,7 @@ mod deflate;
 mod deps;
 mod feeds;
 mod fragments;
+mod frames;
 pub(crate) mod handshake;
 pub(crate) mod last_events;
 mod leasing;

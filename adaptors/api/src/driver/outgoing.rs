@@ -1,7 +1,7 @@
 //! Outgoing WebSocket messages.
 //!
-//! A socket copies each frame into its write buffer. Large messages are therefore fragmented, so that slow
-//! clients do not each hold a copy.
+//! A socket may copy a frame, to compress it or to buffer it. Very large messages are therefore fragmented, so that
+//! slow clients do not each hold a copy.
 
 use std::task::{Context, Poll};
 
@@ -17,13 +17,37 @@ use crate::session::MessageFormat;
 /// The largest message that is sent as one frame.
 pub(super) const UNFRAGMENTED_BYTES_MAX: usize = 2 << 20;
 
+/// The segment of a message that all subscribers of an event send. It is UTF-8.
+pub(super) struct SharedPart {
+    pub(super) index: usize,
+    /// The segment as deflate blocks, or nothing if it is sent as it is.
+    pub(super) blocks: Bytes,
+}
+
+impl SharedPart {
+    /// Returns the segments before and after the shared one.
+    pub(super) fn others<'a>(&self, segments: &'a [Bytes]) -> (&'a [Bytes], &'a [Bytes]) {
+        (&segments[..self.index], &segments[self.index + 1..])
+    }
+}
+
 /// A socket that can take the payload of a message without an item being built for it.
 pub(super) trait DirectWrite {
     /// Whether the socket implements `poll_linger`.
     const CAN_LINGER: bool = false;
 
+    /// Returns whether compression was negotiated.
+    fn compresses(&self) -> bool {
+        false
+    }
+
     /// Buffers one message. Returns `false` if it must be sent as an item instead.
-    fn try_append(&mut self, _payload: &[Bytes], _format: MessageFormat) -> bool {
+    fn try_append(
+        &mut self,
+        _payload: &[Bytes],
+        _format: MessageFormat,
+        _shared: Option<&SharedPart>,
+    ) -> bool {
         false
     }
 
@@ -106,6 +130,11 @@ impl Outgoing for tungstenite::Message {
             (Self::Frame(Frame::message(chunk, opcode, remaining == 0)), len)
         })
     }
+}
+
+/// Returns the segments as one buffer, which copies them if there are several.
+pub(super) fn join(segments: &[Bytes]) -> Bytes {
+    if let [whole] = segments { whole.clone() } else { segments.concat().into() }
 }
 
 pub(super) fn data_message(bytes: Bytes, format: MessageFormat) -> Message {

@@ -15,7 +15,7 @@ use framegate_broker::feed::batch;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
-use super::deflate::{Compressors, negotiate};
+use super::deflate::negotiate;
 use super::limits::HANDSHAKE_HOLD_MAX;
 use super::upgraded::UpgradedSocket;
 use super::upgrading::Upgrading;
@@ -33,7 +33,7 @@ pub(crate) fn accept_websocket(
     endpoint: Endpoint,
 ) -> impl Future<Output = Response> + use<> {
     let extension = negotiate(headers).filter(|_| deps.context.settings["websocket_compression"] == true);
-    let compressors = extension.is_some().then(|| deps.context.state().get());
+    let compresses = extension.is_some();
     let hold = session.hold_handshake();
     let is_held = hold.is_some();
     tokio::spawn(async move {
@@ -42,7 +42,7 @@ pub(crate) fn accept_websocket(
             false => upgrade.await.map(|io| Upgrading::Ready(TokioIo::new(io))),
         };
         match io {
-            Ok(io) => start(io, session, deps, endpoint, compressors).await,
+            Ok(io) => start(io, session, deps, endpoint, compresses).await,
             Err(error) => tracing::debug!(%error, "websocket upgrade failed"),
         }
     });
@@ -80,14 +80,14 @@ async fn start(
     session: Box<dyn Session>,
     deps: DriverDeps,
     endpoint: Endpoint,
-    compressors: Option<Arc<Compressors>>,
+    compresses: bool,
 ) {
     let trusted = Arc::new(AtomicBool::new(deps.context.anonymous));
     let mut socket =
         UpgradedSocket::new(io, session.message_bytes_max(), Arc::clone(&trusted), &deps.context.budget)
             .await;
-    if let Some(compressors) = compressors {
-        socket.enable_compression(compressors);
+    if compresses {
+        socket.enable_compression();
     }
     let transport = websocket_transport(socket, &*session).with_login_flag(trusted);
     let registration = Registration::new(deps.context.state(), endpoint, Transport::WebSocket);

@@ -12,8 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use axum::Error;
 use axum::extract::ws;
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use framegate_broker::feed::batch::{recycle_buffer, take_buffer};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -24,20 +23,18 @@ use tungstenite::protocol::frame::coding::{Data, OpCode};
 use tungstenite::protocol::frame::{Frame, FrameHeader};
 use tungstenite::protocol::{Role, WebSocketConfig};
 
-use super::deflate::{Compressors, decompress};
+use super::deflate::{compress, decompress};
 use super::fragments::Fragmenter;
+use super::frames::{Frames, first_byte};
 use super::limits::{
     LINGER_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES,
     WEBSOCKET_WRITE_BYTES,
 };
 use super::linger::poll_sent;
-use super::outgoing::DirectWrite;
+use super::outgoing::{DirectWrite, SharedPart, join};
 use super::upgrade::incoming;
 use crate::session::MessageFormat;
 use crate::session::budget::{Reservation, SMALL_BYTES_MAX, UnfinishedBudget};
-
-/// The longest header of an unmasked frame.
-const HEADER_BYTES_MAX: usize = 10;
 
 pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
@@ -45,8 +42,8 @@ pub(super) struct UpgradedSocket<I> {
     is_closing: bool,
     /// The input since the output was shut down.
     discarded: Option<u32>,
-    /// Set if compression was negotiated.
-    compressors: Option<Arc<Compressors>>,
+    /// Whether compression was negotiated.
+    compresses: bool,
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
@@ -74,7 +71,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             has_grown: false,
             reservation: budget.reservation(),
             budget_wait: None,
-            output: BytesMut::new(),
+            output: Frames::default(),
             has_written: false,
             control_bytes: 0,
             holds_close_reply: false,
@@ -84,12 +81,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             added_bytes: 0,
         };
         let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
-        Self { socket, is_closing: false, discarded: None, compressors: None }
+        Self { socket, is_closing: false, discarded: None, compresses: false }
     }
 
-    pub(super) fn enable_compression(&mut self, compressors: Arc<Compressors>) {
+    pub(super) fn enable_compression(&mut self) {
         self.socket.get_mut().fragmenter.accept_compressed();
-        self.compressors = Some(compressors);
+        self.compresses = true;
     }
 
     /// Decompresses a message if necessary. The size limits apply to the result.
@@ -110,15 +107,14 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
         Ok(if kind == Data::Text { Message::Text(data.try_into()?) } else { Message::binary(data) })
     }
 
-    /// Compresses a frame that is a whole message, if compression was negotiated.
-    fn compress(&self, frame: Frame) -> Frame {
-        let Some(compressors) = &self.compressors else { return frame };
-        let header = frame.header();
-        let is_whole = header.is_final && header.opcode != OpCode::Data(Data::Continue);
-        match is_whole.then(|| compressors.compress(frame.payload())).flatten() {
-            Some(data) => Frame::from_payload(FrameHeader { rsv1: true, ..header.clone() }, data.into()),
-            None => frame,
-        }
+    /// Buffers a data frame. One that is a whole message is compressed, if that was negotiated.
+    fn push_frame(&mut self, frame: Frame) {
+        let FrameHeader { opcode, is_final, .. } = *frame.header();
+        let is_whole = is_final && opcode != OpCode::Data(Data::Continue);
+        let compressed = (self.compresses && is_whole).then(|| compress(frame.payload())).flatten();
+        let first_byte = first_byte(opcode, is_final, compressed.is_some());
+        let payload = compressed.map_or_else(|| frame.into_payload(), Bytes::from);
+        self.socket.get_mut().output.push(first_byte, &[payload]);
     }
 
     /// Returns the memory that the input and output buffers hold.
@@ -154,27 +150,21 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Stream for UpgradedSocket<I> {
 impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
     const CAN_LINGER: bool = true;
 
-    fn try_append(&mut self, payload: &[Bytes], format: MessageFormat) -> bool {
+    fn compresses(&self) -> bool {
+        self.compresses
+    }
+
+    fn try_append(&mut self, payload: &[Bytes], format: MessageFormat, shared: Option<&SharedPart>) -> bool {
         let io = self.socket.get_mut();
-        if self.is_closing || self.compressors.is_some() || io.must_flush() {
+        if self.is_closing || io.must_flush() {
             return false;
         }
-        let len: usize = payload.iter().map(Bytes::len).sum();
-        let output = io.reserve_output(HEADER_BYTES_MAX + len);
-        // RFC 6455 5.2: the FIN bit with the opcode, then the length in its shortest form.
-        output.put_u8(if format == MessageFormat::Text { 0x81 } else { 0x82 });
-        match len {
-            0..126 => output.put_u8(len as u8),
-            126..=0xFFFF => {
-                output.put_u8(126);
-                output.put_u16(len as u16);
-            }
-            _ => {
-                output.put_u8(127);
-                output.put_u64(len as u64);
-            }
+        let kind = if format == MessageFormat::Text { Data::Text } else { Data::Binary };
+        match shared {
+            _ if !self.compresses => io.output.push(first_byte(OpCode::Data(kind), true, false), payload),
+            Some(shared) => io.output.push_spliced(kind, payload, shared),
+            None => self.push_frame(Frame::message(join(payload), OpCode::Data(kind), true)),
         }
-        payload.iter().for_each(|segment| output.extend_from_slice(segment));
         true
     }
 
@@ -245,9 +235,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
         if self.is_closing {
             return Err(Error::new(tungstenite::Error::Protocol(ProtocolError::SendAfterClosing)));
         }
-        let frame = self.compress(frame);
-        let output = self.socket.get_mut().reserve_output(frame.len());
-        frame.format(&mut output.writer()).map_err(Error::new)
+        self.push_frame(frame);
+        Ok(())
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
@@ -283,7 +272,7 @@ struct BufferedIo<I> {
     /// Completes when the exhausted budget has space again.
     budget_wait: Option<BoxFuture<'static, ()>>,
     /// Encoded data frames. They are written before any control frame from tungstenite.
-    output: BytesMut,
+    output: Frames,
     /// Whether a part of `output` was written since the driver last asked.
     has_written: bool,
     /// The unwritten bytes of tungstenite's control frames. Data frames wait for them, so that they split none.
@@ -313,14 +302,6 @@ impl<I> BufferedIo<I> {
         self.control_bytes > 0 || self.output.len() >= WEBSOCKET_WRITE_BYTES
     }
 
-    fn reserve_output(&mut self, bytes: usize) -> &mut BytesMut {
-        if self.output.is_empty() {
-            self.output = take_buffer();
-        }
-        self.output.reserve(bytes);
-        &mut self.output
-    }
-
     fn set_unfinished(&mut self, bytes: usize) {
         self.has_grown = bytes > self.unfinished_bytes;
         self.unfinished_bytes = bytes;
@@ -331,17 +312,10 @@ impl<I> BufferedIo<I> {
 
 impl<I: AsyncWrite + Unpin> BufferedIo<I> {
     fn poll_write_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.output.is_empty() {
-            return Poll::Ready(Ok(()));
-        }
-        while !self.output.is_empty() {
-            match ready!(Pin::new(&mut self.io).poll_write(cx, &self.output))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.output.advance(written),
-            }
+        while self.output.len() > 0 {
+            ready!(self.output.poll_write(&mut self.io, cx))?;
             self.has_written = true;
         }
-        recycle_buffer(std::mem::take(&mut self.output));
         Poll::Ready(Ok(()))
     }
 }

@@ -16,19 +16,20 @@ use std::time::Duration;
 use axum::Error;
 use axum::extract::ws::{CloseFrame, Message};
 use bytes::Bytes;
+use framegate_broker::FeedEvent;
 use futures_util::{Sink, Stream};
 use tokio::time::Instant;
 use tungstenite::Error as SocketError;
 
-use super::deflate::InvalidDeflate;
+use super::deflate::{InvalidDeflate, compress_part};
 use super::limits::{CLOSE_REASON_BYTES, MESSAGES_BYTES_MAX, MESSAGES_MAX, PING_INTERVAL, PONGS_MISSED_MAX};
-use super::outgoing::{DirectWrite, Outgoing, UNFRAGMENTED_BYTES_MAX, data_message};
+use super::outgoing::{DirectWrite, Outgoing, SharedPart, UNFRAGMENTED_BYTES_MAX, data_message, join};
 use super::reassembly::Reassembly;
 use super::transport::{Input, Transport, Written};
 use super::wake_filter::WakeFilter;
 use crate::close_code;
 use crate::connections::truncate;
-use crate::session::outbound::{Chunk, Close, Outbound, PacketFormats};
+use crate::session::outbound::{Chunk, ChunkFormat, Close, Outbound, PacketFormats};
 use crate::session::spare::recycle_chunks;
 use crate::session::{MessageFormat, Session, SessionError};
 
@@ -44,6 +45,13 @@ enum CloseState {
     Finished,
 }
 
+/// A message that waits for the socket.
+enum Queued<M> {
+    Item(M),
+    /// A valid message for one frame. Its segments are joined only if the socket cannot take them.
+    Packet(Box<[Bytes]>, MessageFormat, Option<SharedPart>),
+}
+
 pub(super) struct WebSocketTransport<S, M> {
     socket: S,
     /// Avoids needless polls of the socket, each of which prepares a read buffer.
@@ -52,7 +60,7 @@ pub(super) struct WebSocketTransport<S, M> {
     /// Set if the session reads a byte stream.
     stream: Option<Box<Reassembly>>,
     /// The messages that wait to be written, each with its size as returned by `weight`.
-    outgoing: VecDeque<(M, usize)>,
+    outgoing: VecDeque<(Queued<M>, usize)>,
     /// The total `weight` of `outgoing`.
     bytes: usize,
     /// The total `weight` of the messages in the socket's buffer.
@@ -126,7 +134,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
     fn push(&mut self, message: Message) {
         let weight = weight(&message);
         self.bytes += weight;
-        self.outgoing.push_back((M::from_message(message), weight));
+        self.outgoing.push_back((Queued::Item(M::from_message(message)), weight));
     }
 
     /// Returns the message type for a packet. Text that is not UTF-8 becomes binary if the session chose the
@@ -140,29 +148,41 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
 
 impl<S: DirectWrite, M: Outgoing> WebSocketTransport<S, M> {
     /// Queues a message that is sent as one frame.
-    fn push_packet(&mut self, segments: &[Bytes], format: MessageFormat) {
-        if self.outgoing.is_empty()
-            && (format == MessageFormat::Binary || is_utf8(segments))
-            && self.socket.try_append(segments, format)
+    fn push_packet(&mut self, segments: &[Bytes], format: MessageFormat, shared: Option<SharedPart>) {
+        let (before, after) = shared.as_ref().map_or((segments, &[][..]), |shared| shared.others(segments));
+        let len: usize = segments.iter().map(Bytes::len).sum();
+        let is_whole = segments.len() == 1 && shared.is_none();
+        if (is_whole && !self.outgoing.is_empty())
+            || (format == MessageFormat::Text && !(is_utf8(before) && is_utf8(after)))
         {
-            let len: usize = segments.iter().map(Bytes::len).sum();
+            self.push(data_message(join(segments), format));
+        } else if self.outgoing.is_empty() && self.socket.try_append(segments, format, shared.as_ref()) {
             self.appended += len;
             self.unflushed += len + 1;
-            return;
+        } else {
+            self.bytes += len + 1;
+            self.outgoing.push_back((Queued::Packet(segments.into(), format, shared), len + 1));
         }
-        let payload = if let [whole] = segments { whole.clone() } else { segments.concat().into() };
-        self.push(data_message(payload, format));
     }
 
-    fn end_packet(&mut self, chosen: Option<MessageFormat>) {
+    /// Describes an event's text as the next segment of the open packet. The event keeps the compressed form, so
+    /// that it counts towards the budget of its ring buffers.
+    fn share(&self, text: &[u8], event: &FeedEvent, cache_key: &'static str) -> SharedPart {
+        let compress = |_: &FeedEvent| compress_part(text).unwrap_or_default().into_boxed_slice().into();
+        let compresses = self.socket.compresses() && text.len() <= UNFRAGMENTED_BYTES_MAX;
+        let blocks = if compresses { event.encoded(cache_key, compress) } else { Bytes::new() };
+        SharedPart { index: self.open_packet.len(), blocks }
+    }
+
+    fn end_packet(&mut self, chosen: Option<MessageFormat>, shared: Option<SharedPart>) {
         let segments = std::mem::take(&mut self.open_packet);
         let format = self.format_of(&segments, chosen);
         if segments.iter().map(Bytes::len).sum::<usize>() <= UNFRAGMENTED_BYTES_MAX {
-            return self.push_packet(&segments, format);
+            return self.push_packet(&segments, format, shared);
         }
         for (fragment, len) in M::fragments(segments, format) {
             self.bytes += len + 1;
-            self.outgoing.push_back((fragment, len + 1));
+            self.outgoing.push_back((Queued::Item(fragment), len + 1));
         }
     }
 }
@@ -247,7 +267,7 @@ where
     S: Stream<Item = Result<Message, Error>> + Sink<M, Error = Error> + DirectWrite + Unpin + Send,
 {
     fn outbound(&self) -> Outbound {
-        Outbound::default()
+        Outbound::for_websocket(self.socket.compresses())
     }
 
     fn poll_read(
@@ -373,27 +393,35 @@ where
 
     fn enqueue(&mut self, mut list: Vec<Chunk>, formats: PacketFormats) {
         let mut formats = formats.into_iter().peekable();
-        let mut chosen_at = |index| formats.next_if(|(end, _)| *end == index).map(|(_, format)| format);
+        let mut format_at = |index| formats.next_if(|(at, _)| *at == index).map(|(_, format)| format);
+        let mut shared = None;
         let mut chunks = list.drain(..).enumerate().peekable();
         while let Some((index, chunk)) = chunks.next() {
-            match chunk {
-                Chunk::Bytes(bytes)
+            match (chunk, format_at(index)) {
+                (Chunk::Bytes(text), Some(ChunkFormat::EventText(event, cache_key))) => {
+                    shared = Some(self.share(&text, &event, cache_key));
+                    self.open_packet.push(text);
+                }
+                (Chunk::Bytes(bytes), _)
                     if self.open_packet.is_empty()
                         && bytes.len() <= UNFRAGMENTED_BYTES_MAX
                         && chunks.next_if(|(_, next)| matches!(next, Chunk::EndPacket)).is_some() =>
                 {
                     let packet = [bytes];
-                    self.push_packet(&packet, self.format_of(&packet, chosen_at(index + 1)));
+                    let chosen = format_at(index + 1).and_then(ChunkFormat::message);
+                    self.push_packet(&packet, self.format_of(&packet, chosen), None);
                 }
-                Chunk::Bytes(bytes) => self.open_packet.push(bytes),
-                Chunk::EndPacket => self.end_packet(chosen_at(index)),
+                (Chunk::Bytes(bytes), _) => self.open_packet.push(bytes),
+                (Chunk::EndPacket, format) => {
+                    self.end_packet(format.and_then(ChunkFormat::message), shared.take())
+                }
             }
         }
         drop(chunks);
         recycle_chunks(list);
         // A session that was written for TCP need not mark the end of its packets.
         if self.stream.is_some() && !self.open_packet.is_empty() {
-            self.end_packet(None);
+            self.end_packet(None, shared);
         }
     }
 
@@ -427,10 +455,19 @@ where
                 Poll::Ready(Ok(())) => {}
                 blocked => break blocked,
             }
-            let Some((message, bytes)) = self.outgoing.pop_front() else { continue };
+            let Some((queued, bytes)) = self.outgoing.pop_front() else { continue };
             self.bytes -= bytes;
             self.unflushed += bytes;
             written += bytes - 1;
+            let message = match queued {
+                Queued::Item(item) => item,
+                Queued::Packet(segments, format, shared) => {
+                    if self.socket.try_append(&segments, format, shared.as_ref()) {
+                        continue;
+                    }
+                    M::from_message(data_message(join(&segments), format))
+                }
+            };
             if let Err(error) = Pin::new(&mut self.socket).start_send(message) {
                 break Poll::Ready(Err(error));
             }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use framegate_broker::feed::StartFilter;
 use framegate_broker::internal::{BadInput, Reason};
 use framegate_broker::{
-    BrokerError, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, RequestId, Settle,
+    BrokerError, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, RequestId, Settle, SharedEvent,
     SlowConsumerPolicy, StoreRequest, Subscribe, UserPage,
 };
 
@@ -25,8 +25,26 @@ const BY_REFERENCE_BYTES: usize = 4096;
 const ERRORS_MAX: usize = 16;
 const ERROR_BYTES_MAX: usize = 512;
 
-/// The chosen message types, each with the index of the chunk that ends its packet.
-pub(crate) type PacketFormats = Vec<(usize, MessageFormat)>;
+/// What a session has said about some of its chunks, by their index.
+pub(crate) type PacketFormats = Vec<(usize, ChunkFormat)>;
+
+/// What a WebSocket needs to know about a chunk.
+#[derive(Debug)]
+pub(crate) enum ChunkFormat {
+    /// The type of the message that the chunk ends.
+    Message(MessageFormat),
+    /// The chunk is an encoding of this event in UTF-8. The name is the cache key of its compressed form.
+    EventText(SharedEvent, &'static str),
+}
+
+impl ChunkFormat {
+    pub(crate) fn message(self) -> Option<MessageFormat> {
+        match self {
+            Self::Message(format) => Some(format),
+            Self::EventText(..) => None,
+        }
+    }
+}
 
 /// Store requests, each with the number of other requests that precede it.
 pub(crate) type StoreRequests = Vec<(usize, RequestId, StoreRequest)>;
@@ -117,6 +135,8 @@ pub struct Outbound {
     complete_bytes: u32,
     /// Whether packet boundaries are dropped, so that small packets share a chunk.
     joined: bool,
+    /// Whether the packets are WebSocket messages that will be compressed.
+    compresses: bool,
     /// Whether `login` only replaces the credentials.
     is_renewal: bool,
     wants_feed_positions: bool,
@@ -156,6 +176,10 @@ impl Outbound {
         Self { joined: true, ..Self::default() }
     }
 
+    pub(crate) fn for_websocket(compresses: bool) -> Self {
+        Self { compresses, ..Self::default() }
+    }
+
     /// Copies bytes to the output.
     pub fn put(&mut self, bytes: &[u8]) {
         self.current.extend_from_slice(bytes);
@@ -171,6 +195,10 @@ impl Outbound {
         if bytes.len() < BY_REFERENCE_BYTES {
             return self.put(&bytes);
         }
+        self.push_chunk(bytes);
+    }
+
+    fn push_chunk(&mut self, bytes: Bytes) {
         self.flush_current();
         self.chunk_bytes += bytes.len();
         self.chunks.push(Chunk::Bytes(bytes));
@@ -191,8 +219,12 @@ impl Outbound {
     pub fn end_packet_as(&mut self, format: MessageFormat) {
         self.end_packet();
         if !self.joined {
-            self.extras.get_or_insert_default().formats.push((self.chunks.len() - 1, format));
+            self.describe_last_chunk(ChunkFormat::Message(format));
         }
+    }
+
+    fn describe_last_chunk(&mut self, format: ChunkFormat) {
+        self.extras.get_or_insert_default().formats.push((self.chunks.len() - 1, format));
     }
 
     /// Replaces the credentials of the current login, for example before a token expires. Consumers, leases
@@ -371,9 +403,12 @@ impl Outbound {
             count += 1;
         }
         self.chunks.truncate(count);
+        if let Some(extras) = &mut self.extras {
+            extras.formats.retain(|(index, _)| *index < count);
+        }
     }
 
-    /// Removes the message types that were chosen for the chunks of the last `take_chunks`.
+    /// Removes the formats of the chunks of the last `take_chunks`.
     pub(crate) fn take_formats(&mut self) -> PacketFormats {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.formats)).unwrap_or_default()
     }
@@ -470,6 +505,16 @@ impl Outbound {
 /// For the bundled protocols. These methods may change in any release.
 #[doc(hidden)]
 impl Outbound {
+    /// Appends an encoding of `event` that all its subscribers share, and that must be UTF-8. A WebSocket does not check
+    /// that again, and caches its compressed form under `deflate_key`, as in `FeedEvent::encoded`.
+    pub fn put_event_text(&mut self, text: Bytes, event: &SharedEvent, deflate_key: &'static str) {
+        if text.is_empty() || (text.len() < BY_REFERENCE_BYTES && !self.compresses) {
+            return self.put(&text);
+        }
+        self.push_chunk(text);
+        self.describe_last_chunk(ChunkFormat::EventText(Arc::clone(event), deflate_key));
+    }
+
     /// Adds a subscription that starts as with `Broker::subscribe_filtered`.
     pub fn subscribe_filtered(
         &mut self,

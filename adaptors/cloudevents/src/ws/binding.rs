@@ -22,9 +22,9 @@ use framegate_broker::{
 use tokio::sync::oneshot;
 
 use super::ROUTE;
-use super::op::bad_request;
+use super::op::{Encoding, bad_request};
 use super::publish::Publisher;
-use super::write::{finish, shared_json};
+use super::write::{EventJson, finish};
 use crate::codec::Codec;
 use crate::event::Location;
 use crate::filter::Filters;
@@ -334,9 +334,9 @@ impl Session for BindingSession {
             && out.close.is_none()
             && self.filters.matches_message(&self.codec, self.codec.feed_event(event))
         {
-            if let Some(json) = shared_json(event, &self.codec) {
+            if let Some(json) = EventJson::shared(event, Encoding::Structured, &self.codec) {
                 self.codec.counters.delivered.add(1);
-                finish(json, b"", out);
+                json.finish(b"", out);
             } else {
                 self.codec.counters.undeliverable.add(1);
             }

@@ -9,7 +9,7 @@ use framegate_broker::{ConsumerId, Cursor, Seq, SlowConsumerPolicy};
 
 use super::op::{AckMode, Encoding, Subscribe};
 use super::pipeline::Slot;
-use super::write::{AckId, EventHeader, finish};
+use super::write::{AckId, EventHeader, EventJson, finish};
 use crate::codec::{Codec, SplitJson};
 use crate::filter::Filters;
 use crate::http::problem::Problem;
@@ -125,20 +125,21 @@ impl Subscription {
         };
         let separator: &[u8] = match self.encoding {
             Encoding::Structured => b",\"event\":",
-            Encoding::Data if event.json.head.is_empty() => b"",
+            Encoding::Data if event.json.text.head.is_empty() => b"",
             Encoding::Data => b",",
         };
         if !is_confirmed || (self.paused && self.kind == Kind::Topic) {
             let mut text = BytesMut::new();
             header.write(&mut text);
             text.extend_from_slice(separator);
-            self.buffered_bytes += text.len() + event.json.head.len() + event.json.tail.len();
-            self.buffered.push((text, event.json, event.position.filter(|_| event.is_provisional).map(Seq)));
+            let json = event.json.text;
+            self.buffered_bytes += text.len() + json.head.len() + json.tail.len();
+            self.buffered.push((text, json, event.position.filter(|_| event.is_provisional).map(Seq)));
             return;
         }
         header.write(out.buffer());
         out.put(separator);
-        finish(event.json, b"}", out);
+        event.json.finish(b"}", out);
     }
 
     /// Stops a feed at once, because an event that is buffered here could not be removed any more.
@@ -246,7 +247,7 @@ fn unknown(id: &str) -> Problem {
 
 pub(crate) struct Message<'a> {
     /// The encoded event, or only its data member for [`Encoding::Data`].
-    pub(crate) json: SplitJson,
+    pub(super) json: EventJson<'a>,
     pub(crate) cursor: &'a dyn std::fmt::Display,
     /// The queue position. `None` for a topic.
     pub(crate) position: Option<u64>,

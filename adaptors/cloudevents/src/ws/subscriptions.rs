@@ -19,7 +19,7 @@ use serde_json::json;
 use super::op::{AckTarget, Control, Encoding, Subscribe, bad_request};
 use super::pipeline::{Pending, Pipeline, SubscribeStep, Ticket};
 use super::subscription::{Kind, Message, Subscription};
-use super::write::{error, message, notice, send, shared_json};
+use super::write::{EventJson, error, message, notice, send};
 use crate::codec::Codec;
 use crate::http::problem::Problem;
 use crate::limits::{ACK_WAIT, CREDIT_MAX, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_UNCHARGED};
@@ -349,7 +349,7 @@ impl Subscriptions {
         if let Ok(json) = encoded {
             let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
             let message = Message {
-                json,
+                json: json.into(),
                 cursor: &cursor,
                 position: Some(seq.0),
                 attempt: delivery.attempt,
@@ -388,11 +388,7 @@ impl Subscriptions {
         match item {
             FeedItem::Event(event) if !entry.filters.matches_message(codec, codec.feed_event(event)) => {}
             FeedItem::Event(event) => {
-                let encoded = match entry.encoding {
-                    Encoding::Structured => shared_json(event, codec),
-                    Encoding::Data => codec.data_member(codec.feed_event(event)).ok(),
-                };
-                if let Some(json) = encoded {
+                if let Some(json) = EventJson::shared(event, entry.encoding, codec) {
                     codec.counters.delivered.add(1);
                     entry.sent = Some(event.cursor);
                     entry.deliver(

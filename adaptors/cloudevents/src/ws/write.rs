@@ -5,14 +5,18 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::{Outbound, Warnings};
-use framegate_broker::FeedEvent;
+use framegate_broker::SharedEvent;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::op::Encoding;
 use crate::codec::{Codec, SplitJson};
 use crate::event::DataChunks;
 use crate::http::problem::{Problem, violation_json};
+
+/// Takes the place of an encoding that has failed. That of an event without data can be empty.
+const UNDELIVERABLE: &[u8] = b"!";
 
 #[derive(Serialize)]
 struct Envelope<'a, T> {
@@ -144,18 +148,58 @@ impl EventHeader<'_> {
     }
 }
 
-/// Returns the encoding that all WebSockets share. Returns `None` if the event is undeliverable.
-pub(super) fn shared_json(event: &FeedEvent, codec: &Codec) -> Option<SplitJson> {
-    // Cache large events by frame, because subscribers that replay an event share its frame but not the
-    // `FeedEvent`.
-    if DataChunks::applies_to(&event.frame) {
-        codec.counters.ws_encoded.add(1);
-        return codec.split_feed_json(event).ok();
+/// An encoded event, or only its data member.
+pub(super) struct EventJson<'a> {
+    pub(super) text: SplitJson,
+    /// The topic event that caches the JSON, and the key for its compressed form.
+    cache: Option<(&'a SharedEvent, &'static str)>,
+}
+
+impl From<SplitJson> for EventJson<'_> {
+    fn from(json: SplitJson) -> Self {
+        Self { text: json, cache: None }
     }
-    let cache_key = if codec.wants_json() { "cloudevents/json+converted" } else { "cloudevents/json" };
-    let json = event.encoded(cache_key, |event| {
-        codec.counters.ws_encoded.add(1);
-        codec.json(event).unwrap_or_default()
-    });
-    (!json.is_empty()).then(|| json.into())
+}
+
+impl<'a> EventJson<'a> {
+    /// Returns the encoding that all WebSockets share. Returns `None` if the event is undeliverable.
+    pub(super) fn shared(event: &'a SharedEvent, encoding: Encoding, codec: &Codec) -> Option<Self> {
+        // Cache large events by frame, because subscribers that replay an event share its frame but not the
+        // `FeedEvent`.
+        if DataChunks::applies_to(&event.frame) {
+            codec.counters.ws_encoded.add(1);
+            let json = match encoding {
+                Encoding::Structured => codec.split_feed_json(event),
+                Encoding::Data => codec.data_member(codec.feed_event(event)),
+            };
+            return json.ok().map(Self::from);
+        }
+        let (cache_key, deflate_key) = match (encoding, codec.wants_json()) {
+            (Encoding::Structured, false) => ("cloudevents/json", "cloudevents/json+deflate"),
+            (Encoding::Structured, true) => {
+                ("cloudevents/json+converted", "cloudevents/json+converted+deflate")
+            }
+            (Encoding::Data, false) => ("cloudevents/data", "cloudevents/data+deflate"),
+            (Encoding::Data, true) => ("cloudevents/data+converted", "cloudevents/data+converted+deflate"),
+        };
+        let json = event.encoded(cache_key, |event| {
+            codec.counters.ws_encoded.add(1);
+            let json = match encoding {
+                Encoding::Structured => codec.json(event),
+                Encoding::Data => codec.data_member(codec.feed_event(event)).map(|data| {
+                    if data.tail.is_empty() { data.head } else { [data.head, data.tail].concat().into() }
+                }),
+            };
+            // A plugin may have replaced the adaptor.
+            json.ok().filter(|json| str::from_utf8(json).is_ok()).unwrap_or(Bytes::from_static(UNDELIVERABLE))
+        });
+        (json != UNDELIVERABLE).then(|| Self { text: json.into(), cache: Some((event, deflate_key)) })
+    }
+
+    /// Writes a message that consists of the current output, the JSON and `suffix`.
+    pub(super) fn finish(self, suffix: &[u8], out: &mut Outbound) {
+        let Some((event, deflate_key)) = self.cache else { return finish(self.text, suffix, out) };
+        out.put_event_text(self.text.head, event, deflate_key);
+        send(suffix, out);
+    }
 }

@@ -12,14 +12,14 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io::{self, Write as _};
+use std::io::{self, IoSlice, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::response::Parts;
 use axum::http::{Response, header};
-use framegate_adaptor_api::bytes::BytesMut;
+use framegate_adaptor_api::bytes::{Buf as _, BytesMut};
 use framegate_adaptor_api::connections::{ConnectionHandle, Tracked};
 pub(super) use framegate_adaptor_api::http::sse::is_event_stream;
 use framegate_adaptor_api::internal::AcksOnWrite;
@@ -37,6 +37,8 @@ use crate::shutdown::signalled;
 const COPIED_BYTES_MAX: usize = 16 * 1024;
 /// The buffered output that triggers a write. The last chunk may exceed it.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
+/// The buffers of one write: a large chunk, and the output before and after it.
+const SLICES_MAX: usize = 3;
 /// The size of the buffer for discarded input.
 const IGNORED_BYTES: usize = 1024;
 
@@ -205,11 +207,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
     }
 
     fn write_pending(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Some(bytes) = self.pending.front_mut() {
-            let written = nonzero(ready!(Pin::new(&mut self.socket).poll_write(context, bytes)))?;
-            drop(bytes.split_to(written));
-            if bytes.is_empty() {
-                self.pending.pop_front();
+        while !self.pending.is_empty() {
+            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+            slices.iter_mut().zip(&self.pending).for_each(|(slice, bytes)| *slice = IoSlice::new(bytes));
+            let slices = &slices[..SLICES_MAX.min(self.pending.len())];
+            let mut written =
+                nonzero(ready!(Pin::new(&mut self.socket).poll_write_vectored(context, slices)))?;
+            while let Some(bytes) = self.pending.pop_front_if(|bytes| bytes.len() <= written) {
+                written -= bytes.len();
+            }
+            if let Some(bytes) = self.pending.front_mut() {
+                bytes.advance(written);
             }
         }
         self.pending = VecDeque::new();

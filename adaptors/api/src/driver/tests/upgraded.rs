@@ -76,8 +76,8 @@ async fn appended_payloads_become_frames_until_the_buffer_is_full() {
             (MessageFormat::Text, Message::text(&text)),
             (MessageFormat::Binary, Message::binary(text.clone())),
         ] {
-            assert!(server.try_append(&segments, format));
-            let has_room = server.try_append(&segments, format);
+            assert!(server.try_append(&segments, format, None));
+            let has_room = server.try_append(&segments, format, None);
             assert_eq!(has_room, len <= 126);
             let expected = vec![expected; 1 + usize::from(has_room)];
             let (flushed, received) = tokio::join!(server.flush(), receive(&mut client, expected.len()));
@@ -87,7 +87,7 @@ async fn appended_payloads_become_frames_until_the_buffer_is_full() {
         }
     }
     server.feed(Message::Close(None)).await.unwrap();
-    assert!(!server.try_append(&[], MessageFormat::Text));
+    assert!(!server.try_append(&[], MessageFormat::Text, None));
 }
 
 #[tokio::test]
