@@ -132,6 +132,17 @@ export async function checkTasks(ui, clients) {
     await connection.close();
   });
 
+  await check("an edited route keeps its name, and has the new target and filter", async () => {
+    await ui.navigate("Routes");
+    await ui.link("to-ledger").click();
+    await ui.act("Edit", { Target: "journal", Filter: "type = 'sale'" });
+    await ui.expectValue("To", "queue:journal");
+    await ui.expectValue("Filter", "type = 'sale'");
+    await ui.act("Edit", { Target: "ledger", Filter: "" });
+    await ui.expectValue("To", "queue:ledger");
+    await ui.expectValue("From", "topic:sales.#");
+  });
+
   await check("a new user can log in, with the permissions that were entered", async () => {
     await ui.navigate("Users");
     const access = { "Grant access with": "permissions", "May configure": "^shop.*" };

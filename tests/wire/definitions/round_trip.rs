@@ -17,7 +17,7 @@ const NOT_DEFINITIONS: &str = "
     publishToQueue publishToExchange publish publishBySubject request requestQueue settle setRetained
     explainQueuePublish explainExchangePublish explainTopicPublish moveMessage moveMessages getMessages purgeQueue
     seekGroup resendGroupDeadLetters addJob addJobs promoteJob retryJob retryFailedJobs rescheduleJob resumeJobQueue
-    setSchedule importDefinitions refreshStream revokeUser handOver
+    setSchedule changeRoute importDefinitions refreshStream revokeUser handOver
     consent testSubscription replaySubscription resendDeadLetters
     retrySubscription resendEvent replaceSubscription changeSubscription enableSubscription";
 /// The resources of the admin API that show no definitions.

@@ -1,5 +1,6 @@
 //! Routes, moves and deduplication follow the rules for removal.
 
+mod changes;
 mod dedup;
 mod jobs;
 mod messages;

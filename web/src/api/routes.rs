@@ -1,4 +1,4 @@
-//! Lists, adds and deletes the routes between topics and queues.
+//! Lists, adds, changes and deletes the routes between topics and queues.
 
 use axum::Router;
 use axum::body::Bytes;
@@ -6,9 +6,10 @@ use axum::extract::Path;
 use axum::routing::get;
 use framegate_adaptor_api::Warnings;
 use framegate_broker::Name;
-use framegate_broker::routes::{Endpoint, RouteError, RouteInfo, RouteSpec, RouteState, Routes};
+use framegate_broker::routes::{Endpoint, RemoteUrl, RouteError, RouteInfo, RouteSpec, RouteState, Routes};
 use framegate_management::Error;
 use framegate_management::identity::Identity;
+use serde_json::{Map, Value, json};
 
 use super::etags::{Tagged, TaggedResult};
 use super::input::{body, flag};
@@ -16,7 +17,9 @@ use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
 
 pub(super) fn routes() -> Router {
-    Router::new().route("/routes", get(list).post(add)).route("/routes/{name}", get(show).delete(remove))
+    Router::new()
+        .route("/routes", get(list).post(add))
+        .route("/routes/{name}", get(show).patch(change).delete(remove))
 }
 
 async fn read(admin: &Admin) -> Result<Vec<RouteInfo>, Error> {
@@ -28,7 +31,9 @@ async fn list(admin: Admin) -> ApiResult {
 }
 
 pub(super) async fn find(admin: &Admin, name: &str) -> Result<RouteInfo, Error> {
-    let route = read(admin).await?.into_iter().find(|route| route.spec.name() == name);
+    let routes = read(admin).await?.into_iter().filter(|route| route.spec.name() == name);
+    // An earlier version may still be forwarding its backlog.
+    let route = routes.min_by_key(|route| route.state == RouteState::Draining);
     Ok(route.ok_or_else(|| RouteError::NotFound(name.to_owned()))?)
 }
 
@@ -47,6 +52,38 @@ async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
         );
         return Err(Error::bad_request(detail));
     }
+    let warnings = check(&admin, &spec).await?;
+    let name = spec.name().to_string();
+    let is_same = |route: &RouteInfo| route.spec.name() == name && route.state != RouteState::Draining;
+    let is_new = admin.check_new("route", &name, read(&admin).await?.iter().any(is_same))?;
+    let route = admin.context.state().get::<Routes>().add(admin.caller.principal(), spec).await?;
+    admin.caller.audit("add route", Some(&selected), &name);
+    warnings.log(admin.context.state());
+    Ok(Json::stored(is_new, warnings.attach(route)))
+}
+
+/// Replaces the members that the body has. A URL that stays keeps its password, which the client cannot read.
+async fn change(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
+    let current = find(&admin, &name).await?;
+    let mut members = json!(current.spec).as_object().cloned().unwrap_or_default();
+    for (member, url) in [("from_url", &current.spec.from_url), ("to_url", &current.spec.to_url)] {
+        members.insert(member.to_owned(), json!(url.as_ref().map(RemoteUrl::expose)));
+    }
+    // A default name may be longer than a given one can be, and stays when the endpoints change.
+    members.remove("name");
+    // The operation's schema has already refused a name or a vhost.
+    members.extend(body::<Map<String, Value>>(&bytes)?);
+    let mut spec = body::<RouteSpec>(&Value::Object(members).to_string().into())?;
+    spec.name = Some(name.clone()).filter(|name| *name != spec.name());
+    let warnings = check(&admin, &spec).await?;
+    admin.context.state().get::<Routes>().replace(admin.caller.principal(), &current, spec).await?;
+    admin.caller.audit("change route", Some(&admin.vhost_name()?), &name);
+    warnings.log(admin.context.state());
+    Ok(Json::ok(warnings.attach(find(&admin, &name).await?)))
+}
+
+/// Checks the other vhosts of a route, and returns the warnings about it.
+async fn check(admin: &Admin, spec: &RouteSpec) -> Result<Warnings, Error> {
     for other in [&spec.from_vhost, &spec.to_vhost].into_iter().flatten() {
         let other = Name::declared(other)?;
         admin.caller.principal().check_vhost(&other)?;
@@ -61,16 +98,10 @@ async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
             warnings.check_pattern(pattern);
         }
     }
-    if let Some(warning) = default_key_warning(&admin, &spec).await {
+    if let Some(warning) = default_key_warning(admin, spec).await {
         warnings.push(warning);
     }
-    let name = spec.name().to_string();
-    let is_same = |route: &RouteInfo| route.spec.name() == name && route.state != RouteState::Draining;
-    let is_new = admin.check_new("route", &name, read(&admin).await?.iter().any(is_same))?;
-    let route = admin.context.state().get::<Routes>().add(admin.caller.principal(), spec).await?;
-    admin.caller.audit("add route", Some(&selected), &name);
-    warnings.log(admin.context.state());
-    Ok(Json::stored(is_new, warnings.attach(route)))
+    Ok(warnings)
 }
 
 /// Returns a warning if binding to the source exchange with the default key `#` has an unexpected effect.

@@ -241,15 +241,41 @@ impl Routes {
         principal: &Principal,
         spec: RouteSpec,
     ) -> Result<(RouteInfo, watch::Receiver<relay::Progress>), RouteError> {
+        self.check(principal, &spec)?;
+        self.call(principal, &Name::new(spec.vhost())?, |reply| {
+            Command::Add(Box::new(spec.normalized()), reply)
+        })
+        .await
+    }
+
+    /// Replaces a route with one of the same name, as [`Self::put_all`] does.
+    ///
+    /// # Errors
+    /// Fails unless `principal` may delete the old route and [add](Self::add) the new one. The old route then goes on.
+    pub async fn replace(
+        &self,
+        principal: &Principal,
+        old: &RouteInfo,
+        spec: RouteSpec,
+    ) -> Result<(), RouteError> {
+        old.spec.authorize(principal)?;
+        if old.state == RouteState::Draining {
+            return Err(RouteError::NotFound(old.spec.name()));
+        }
+        if old.origin == RouteOrigin::Config {
+            return Err(RouteError::Configured(old.spec.name()));
+        }
+        self.check(principal, &spec)?;
+        self.put_all(&Name::new(spec.vhost())?, &[spec]).await
+    }
+
+    fn check(&self, principal: &Principal, spec: &RouteSpec) -> Result<(), RouteError> {
         spec.authorize(principal)?;
         spec.check(&self.transports.hooks)?;
         if let Some(broker) = &self.broker {
             spec.authorize_forwarding(broker.shared(), principal, &self.transports.hooks)?;
         }
-        self.call(principal, &Name::new(spec.vhost())?, |reply| {
-            Command::Add(Box::new(spec.normalized()), reply)
-        })
-        .await
+        Ok(())
     }
 
     /// Deletes a route. A route from a topic or exchange still forwards its backlog, unless `force` discards that.

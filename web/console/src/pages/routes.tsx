@@ -4,7 +4,7 @@ import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
 import type { Route } from "../api/types";
 import { type Action, ActionButton, Actions } from "../components/action";
-import type { Field } from "../components/form";
+import type { Field, Values } from "../components/form";
 import { HelpLink } from "../components/help";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
 import { EndpointLink, Link } from "../components/links";
@@ -53,23 +53,43 @@ const PLACES: [string, string][] = [
   ["url", "Another broker"],
 ];
 
-/** The fields that say where one end is. A URL is typed like a password, because it contains one. */
+const FILTER: Field = {
+  name: "filter",
+  label: "Filter",
+  placeholder: "type = 'order.paid'",
+  hint: "Optional CloudEvents SQL.",
+};
+
+/** A URL is typed like a password, because it contains one. */
+const urlField = (end: string, side: string): Field => ({
+  name: `${end}_url`,
+  label: `${side} URL`,
+  type: "password",
+  autocomplete: "off",
+});
+
+const keyField = (end: string, side: string): Field => ({
+  name: `${end}_key`,
+  label: `${side} key`,
+  when: [`${end}_kind`, "exchange"],
+});
+
+/** The fields that say where one end is. */
 function placeFields(end: "from" | "to", side: string): Field[] {
   return [
     { name: `${end}_place`, label: `${side} location`, options: PLACES },
     { name: `${end}_vhost`, label: `${side} vhost`, required: true, when: [`${end}_place`, "vhost"] },
     {
-      name: `${end}_url`,
-      label: `${side} URL`,
-      type: "password",
+      ...urlField(end, side),
       required: true,
-      autocomplete: "off",
       hint: "amqps://USER:PASSWORD@HOST/VHOST",
       when: [`${end}_place`, "url"],
     },
-    { name: `${end}_key`, label: `${side} key`, when: [`${end}_kind`, "exchange"] },
+    keyField(end, side),
   ];
 }
+
+const endpoint = (values: Values, end: string): string => `${values.text(`${end}_kind`)}:${values.text(end)}`;
 
 const adding: Action = {
   label: "New route",
@@ -84,23 +104,17 @@ const adding: Action = {
     { name: "to_kind", label: "Target type", options: KINDS, initial: "queue", half: true },
     { name: "to", label: "Target", required: true, half: true },
     ...placeFields("to", "Target"),
-    {
-      name: "filter",
-      label: "Filter",
-      placeholder: "type = 'order.paid'",
-      hint: "Optional CloudEvents SQL.",
-    },
+    FILTER,
     { name: "name", label: "Name", hint: "The default is SOURCE->TARGET." },
     { name: "until_empty", label: "Stop when the source queue is empty", type: "checkbox" },
   ],
   async run(values) {
-    const endpoint = (end: string) => `${values.text(`${end}_kind`)}:${values.text(end)}`;
     const places = ["from_vhost", "from_url", "from_key", "to_vhost", "to_url", "to_key"];
     const body = {
       ...Object.fromEntries(places.map((key) => [key, values.optional(key)])),
       until_empty: values.flag("until_empty") || undefined,
-      from: endpoint("from"),
-      to: endpoint("to"),
+      from: endpoint(values, "from"),
+      to: endpoint(values, "to"),
       filter: values.optional("filter"),
       name: values.optional("name"),
     };
@@ -125,6 +139,37 @@ export function RoutesPage(): JSX.Element {
   );
 }
 
+function editing(route: Route): Action {
+  const ends = (["from", "to"] as const).map((end) => ({ end, side: end === "from" ? "Source" : "Target" }));
+  const endFields = ends.flatMap(({ end, side }) => {
+    const [url, colon] = [route[`${end}_url`], route[end].indexOf(":")];
+    const fields: Field[] = [
+      { name: `${end}_kind`, label: `${side} type`, options: KINDS, initial: route[end].slice(0, colon), half: true },
+      { name: end, label: side, required: true, initial: route[end].slice(colon + 1), half: true },
+      { ...keyField(end, side), initial: route[`${end}_key`] },
+    ];
+    const hint = `Leave it empty to keep ${url}.`;
+    return url ? [...fields, { ...urlField(end, side), hint }] : fields;
+  });
+  return {
+    label: "Edit",
+    title: `Edit route “${route.name}”`,
+    description: "What the route has already collected is still forwarded with its old settings.",
+    submit: "Save",
+    fields: [...endFields, { ...FILTER, initial: route.filter }],
+    async run(values) {
+      const settings = ends.flatMap(({ end }) => [
+        [end, endpoint(values, end)],
+        [`${end}_key`, values.optional(`${end}_key`) ?? null],
+        [`${end}_url`, values.optional(`${end}_url`)],
+      ]);
+      const body = { ...Object.fromEntries(settings), filter: values.optional("filter") ?? null };
+      await admin("PATCH", path`routes/${route.name}`, { body });
+      return `Saved route “${route.name}”.`;
+    },
+  };
+}
+
 function deleting({ name }: Route): Action {
   return {
     label: "Delete",
@@ -147,7 +192,7 @@ export function RoutePage({ name }: { name: string }): JSX.Element {
       parents={[["Routes", href(["routes"])]]}
       resource={useResource<Route>(path`routes/${name}`)}
       badges={({ state }) => <Status state={state} />}
-      actions={(route) => <Actions actions={[route.origin !== "config" && deleting(route)]} />}
+      actions={(route) => <Actions actions={route.origin === "config" ? [] : [route.state !== "draining" && editing(route), deleting(route)]} />}
     >
       {(route) => (
         <>

@@ -119,6 +119,7 @@ const OPERATIONS: &[Row] = {
     ("GET /routes", "listRoutes", "List the routes", "vhost", "", Page("routes", "Route")),
     ("POST /routes", "addRoute", "Add a route", "vhost", "NewRoute", Stored("Route")),
     ("GET /routes/{name}", "getRoute", "Show a route", "vhost", "", Ok("Route")),
+    ("PATCH /routes/{name}", "changeRoute", "Change a route; `null` removes a setting", "vhost", "RouteChange", Ok("Route")),
     ("DELETE /routes/{name}", "deleteRoute", "Delete a route", "vhost force", "", Ok("Empty")),
 
     ("GET /job-queues", "listJobQueues", "List the job queues", "vhost", "", Page("queues", "JobQueue")),

@@ -186,6 +186,8 @@ fn foreign() -> Vec<(&'static str, Value)> {
     ];
     let mut route = record(&route);
     let mut new_route = closed(&["from", "to"], properties(&[(text(), "name vhost from to filter")]).into());
+    let mut route_change =
+        closed(&[], properties(&[(text(), "from to"), (or_null(text()), "filter")]).into());
     // These members are omitted unless they are set.
     let relay = [
         (text(), "from_url to_url from_vhost to_vhost from_key to_key"),
@@ -194,6 +196,8 @@ fn foreign() -> Vec<(&'static str, Value)> {
     ];
     for (name, schema) in properties(&relay) {
         route["properties"][&name] = schema.clone();
+        route_change["properties"][&name] =
+            if schema == boolean() { boolean() } else { or_null(schema.clone()) };
         new_route["properties"][&name] = schema;
     }
     let webhook = [
@@ -219,6 +223,7 @@ fn foreign() -> Vec<(&'static str, Value)> {
         ("Handover", record(&[(count(), "shard epoch"), (text(), "owner")])),
         ("Route", route),
         ("NewRoute", new_route),
+        ("RouteChange", route_change),
         ("NewPolicy", closed(&["pattern", "definition"], properties(&policy).into())),
         ("Schema", record(&stored_schema)),
         ("NewSchema", closed(&["pattern", "schema"], properties(&new_schema).into())),
