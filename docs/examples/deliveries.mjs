@@ -24,10 +24,10 @@ const framegate = (method, path) =>
 const escape = (value) => String(value ?? "").replace(/[&<>"']/g, (char) => `&#${char.charCodeAt(0)};`);
 
 /** @type {(attempt: Record<string, unknown>) => string} */
-function row({ time, eventId, outcome, status, error, response, reason, offset }) {
+function row({ time, eventId, outcome, status, error, response, reason, ref }) {
   const cells = [time, eventId, outcome, status ?? error ?? reason, response].map((value) => `<td>${escape(value)}`);
-  const button = `<form method="post" action="resend?offset=${escape(offset)}"><button>Send again</button></form>`;
-  return `<tr>${cells.join("")}<td>${offset === undefined ? "" : button}`;
+  const button = `<form method="post" action="resend?ref=${escape(ref)}"><button>Send again</button></form>`;
+  return `<tr>${cells.join("")}<td>${ref === undefined ? "" : button}`;
 }
 
 /** @type {(customer: string, response: http.ServerResponse) => Promise<unknown>} */
@@ -42,10 +42,10 @@ async function showPage(customer, response) {
     ${attempts.map(({ data }) => row(data)).join("")}</table>`);
 }
 
-/** @type {(customer: string, offset: string, response: http.ServerResponse) => Promise<unknown>} */
-async function resend(customer, offset, response) {
-  // The webhook's id comes from the login, and an offset can only name an event of that webhook.
-  const result = await framegate("POST", `/v1/subscriptions/${customer}/resend?offset=${encodeURIComponent(offset)}`);
+/** @type {(customer: string, ref: string, response: http.ServerResponse) => Promise<unknown>} */
+async function resend(customer, ref, response) {
+  // The webhook's id comes from the login, and a ref can only name an event of that webhook.
+  const result = await framegate("POST", `/v1/subscriptions/${customer}/resend?ref=${encodeURIComponent(ref)}`);
   if (result.ok) return response.writeHead(303, { location: "./" }).end();
   return response.writeHead(result.status, { "content-type": "text/plain" }).end("The event cannot be sent again.");
 }
@@ -58,8 +58,8 @@ const server = http.createServer((request, response) => {
   if (!customer || (isResend && request.headers["sec-fetch-site"] !== "same-origin")) {
     return void response.writeHead(403).end();
   }
-  const offset = new URLSearchParams(query).get("offset") ?? "";
-  (isResend ? resend(customer, offset, response) : showPage(customer, response)).catch((error) => {
+  const ref = new URLSearchParams(query).get("ref") ?? "";
+  (isResend ? resend(customer, ref, response) : showPage(customer, response)).catch((error) => {
     console.error(error);
     response.writeHead(502).end();
   });

@@ -104,15 +104,18 @@ impl Server {
         let callback =
             receiver.requests()[0].header("webhook-request-callback").replace("http://hooks.example", "");
         receiver.react(|_| Reaction::status(204));
-        root.post("/v1/topics/hooked/events", json!("x"));
         let webhook =
             root.post("/v1/subscriptions", json!({"config": {"topic": "hooked"}, "sink": receiver.url()}));
+        root.post("/v1/topics/hooked/events", json!("x"));
+        let deliveries = format!("/v1/subscriptions/{}/deliveries", text(&webhook["id"]));
+        let attempt = wait_until("the delivery", || root.get(&deliveries)["deliveries"].get(0).cloned());
 
         let token = admin.post("/tokens", json!({"name": "old"}));
         let ids = vec![
             ("$ack", text(&leased[0]["framegateackid"])),
             ("$callback", callback),
             ("$connection", connection),
+            ("$ref", text(&attempt["ref"])),
             ("$seq0", text(&messages[0]["seq"])),
             ("$seq1", text(&messages[1]["seq"])),
             ("$sink", receiver.url()),

@@ -14,6 +14,11 @@ fn accepted(gateway: &Gateway, route: &str) -> Value {
     gateway.http().expect(202, &format!("POST {route}"), &Value::Null)
 }
 
+/// Returns the route that resends the event of an attempt or a dead letter.
+fn resend(path: &str, entry: &Value) -> String {
+    format!("{path}/resend?ref={}", entry["ref"].as_str().expect("a ref"))
+}
+
 /// Waits for `count` recent attempts, and returns them oldest first.
 fn attempts(gateway: &Gateway, path: &str, count: usize) -> Vec<Value> {
     wait_until("the attempts", || {
@@ -39,8 +44,8 @@ fn one_dead_letter_is_resent_after_its_topic_has_dropped_it_and_the_others_stay(
             publish(&gateway, topic, id);
             receiver.post()
         });
-        let offset = wait_for_dead_letters(&gateway, &path, 3)["deadLetters"][1]["offset"].take();
-        assert_eq!(offset, attempts(&gateway, &path, 3)[1]["offset"]);
+        let letter = wait_for_dead_letters(&gateway, &path, 3)["deadLetters"][1].take();
+        assert_eq!(letter["ref"], attempts(&gateway, &path, 3)[1]["ref"]);
         gateway.admin().put("/policies/short", policy.clone());
         wait_until("the retention", || {
             gateway.http().get(&format!("/v1/topics/{topic}/history")).get(1).is_none().then_some(())
@@ -50,7 +55,7 @@ fn one_dead_letter_is_resent_after_its_topic_has_dropped_it_and_the_others_stay(
         // The resent event waits through the pause and the kill, and a repeated request does not copy it again.
         gateway.http().post(&format!("{path}/pause"), Value::Null);
         for _ in 0..2 {
-            assert_eq!(accepted(&gateway, &format!("{path}/resend?offset={offset}"))["resent"], 1);
+            assert_eq!(accepted(&gateway, &resend(&path, &letter))["resent"], 1);
         }
         gateway = gateway.kill_and_restart();
         let letters = wait_for_dead_letters(&gateway, &path, 2)["deadLetters"].take();
@@ -67,9 +72,34 @@ fn one_dead_letter_is_resent_after_its_topic_has_dropped_it_and_the_others_stay(
         assert!(receiver.try_post().is_none());
 
         assert_eq!(gateway.http().delete(&format!("{path}/dead-letters"))["removed"], 2);
-        let gone = format!("POST {path}/resend?offset={}", letters[0]["offset"]);
+        let gone = format!("POST {}", resend(&path, &letters[0]));
         gateway.http().fails(&gone, Value::Null, 404, "neither a dead letter nor a retained event");
         gateway.http().fails(&format!("POST {path}/resend"), Value::Null, 400, "is required");
+        gateway.http().fails(&format!("POST {path}/resend?ref=7"), Value::Null, 400, "such as 12-345");
+        gateway.http().expect(204, &format!("DELETE {path}"), &Value::Null);
+    }
+}
+
+#[test]
+fn an_attempt_of_a_deleted_webhook_resends_no_other_event_to_its_successor() {
+    let mut gateway = start();
+    let other_topic = ("returns", "returns");
+    for (first, second, status) in [(SOURCES[1], SOURCES[1], 204), (SOURCES[0], other_topic, 500)] {
+        let receiver = Receiver::with(move |_| Reaction::status(status));
+        let members = json!({"id": "acme", "retry": fast_retries(1)});
+        let path = path_of(&subscribe(&gateway, &receiver, first.0, &members));
+        publish(&gateway, first.1, "old");
+        let old = attempts(&gateway, &path, 1).remove(0);
+        gateway.http().expect(204, &format!("DELETE {path}"), &Value::Null);
+        gateway = gateway.kill_and_restart();
+
+        subscribe(&gateway, &receiver, second.0, &members);
+        publish(&gateway, second.1, "new");
+        let new = attempts(&gateway, &path, 1).remove(0);
+        wait_for_pending(&gateway, 0);
+        gateway.http().fails(&format!("POST {}", resend(&path, &old)), Value::Null, 404, "neither");
+        accepted(&gateway, &resend(&path, &new));
+        assert_eq!(attempts(&gateway, &path, 2)[1]["eventId"], "new");
         gateway.http().expect(204, &format!("DELETE {path}"), &Value::Null);
     }
 }
@@ -87,7 +117,7 @@ fn a_resend_or_a_retry_sends_only_its_events_and_keeps_their_attempt_counts() {
         }
         let first = attempts(&gateway, &path, 3);
         for (index, count) in [(0, 4), (1, 5)] {
-            accepted(&gateway, &format!("{path}/resend?offset={}", first[index]["offset"]));
+            accepted(&gateway, &resend(&path, &first[index]));
             attempts(&gateway, &path, count);
         }
         wait_until("both retries", || {

@@ -102,11 +102,7 @@ fn operation(action: Action, method: &str) -> Operation {
         }
         Action::Resend => {
             subscription_operation("resendEvent", "Sends one event again, to this subscription only")
-                .required_query(
-                    "offset",
-                    "The `offset` of an attempt or a dead letter",
-                    number(0, u64::MAX - 1),
-                )
+                .required_query("ref", "The `ref` of an attempt or a dead letter", event_ref())
                 .response(202, "The event is pending", [(JSON, count_of("resent"))])
                 .error_responses("Refused", &[409])
         }
@@ -166,14 +162,14 @@ fn count_of(name: &str) -> Value {
 fn list_dead_letters() -> Operation {
     let count = |description: &str| json!({"type": "integer", "minimum": 0, "description": description});
     let dead_letter = json!({
-        "offset": count("The offset by which the event can be resent."),
+        "ref": event_ref(),
         "time": time(),
         "webhook": {"type": "string"},
         "reason": one_of(&["delivery_limit", "rejected", "expired", "undeliverable", "disabled"]),
         "attempts": count("The failed attempts."),
         "event": {"type": "object", "description": "The CloudEvent. Absent if that format cannot represent it."},
     });
-    let dead_letter = closed(&["offset", "time", "webhook", "reason", "attempts"], dead_letter);
+    let dead_letter = closed(&["ref", "time", "webhook", "reason", "attempts"], dead_letter);
     let page = json!({
         "count": count("The dead letters on all pages."),
         "evicted": count("The dead letters that the age and size limits have removed."),
@@ -194,14 +190,19 @@ fn list_dead_letters() -> Operation {
     )
 }
 
+fn event_ref() -> Value {
+    json!({"type": "string", "pattern": "^[0-9]{1,10}-[0-9]{1,20}$", "description": "Names the event for a resend."})
+}
+
 fn attempt() -> Value {
     let text = json!({"type": "string"});
     let count = json!({"type": "integer", "minimum": 0});
     let members = json!({
-        "id": text, "eventId": text, "offset": count, "events": count, "attempt": count, "time": {"type": "string", "format": "date-time"}, "durationMs": count,
+        "id": text, "eventId": text, "ref": event_ref(), "offset": count, "events": count, "attempt": count,
+        "time": {"type": "string", "format": "date-time"}, "durationMs": count,
         "outcome": one_of(&["delivered", "retry", "failed", "rejected", "gone"]), "status": count, "error": text,
     });
-    closed(&["id", "eventId", "offset", "events", "attempt", "time", "durationMs", "outcome"], members)
+    closed(&["id", "eventId", "ref", "offset", "events", "attempt", "time", "durationMs", "outcome"], members)
 }
 
 fn test_result() -> Value {

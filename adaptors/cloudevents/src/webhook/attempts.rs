@@ -6,6 +6,7 @@ use framegate_frame::{Frame, FrameKind, names};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::event_ref::EventRef;
 use super::payload::Identity;
 use super::record::Record;
 use crate::event::{EVENT_LIMITS, format_time};
@@ -20,8 +21,7 @@ pub(super) struct Attempt {
     /// The `webhook-id` header.
     pub(super) id: String,
     pub(super) event_id: String,
-    /// The offset by which the event can be resent.
-    pub(super) offset: u64,
+    pub(super) event_ref: EventRef,
     /// The number of events in the request.
     pub(super) events: usize,
     /// The event's attempt number, starting at 1.
@@ -49,9 +49,9 @@ pub(super) fn outcome(report: &Report<'_>, index: usize) -> &'static str {
 impl Attempt {
     pub(super) fn json(&self) -> Value {
         let mut json = json!({
-            "id": self.id, "eventId": self.event_id, "offset": self.offset, "events": self.events,
-            "attempt": self.number, "time": format_time(self.at_ms), "durationMs": self.duration_ms,
-            "outcome": self.outcome,
+            "id": self.id, "eventId": self.event_id, "ref": self.event_ref, "offset": self.event_ref.offset.0,
+            "events": self.events, "attempt": self.number, "time": format_time(self.at_ms),
+            "durationMs": self.duration_ms, "outcome": self.outcome,
         });
         match &self.response {
             Ok(status) => json["status"] = (*status).into(),

@@ -10,6 +10,7 @@ use framegate_broker::{BrokerError, Envelope, FeedEvent, GroupStart, Name};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use super::event_ref::EventRef;
 use crate::codec::{Codec, SplitJson};
 use crate::event::format_time;
 
@@ -66,8 +67,8 @@ pub(super) struct Page<'a> {
 
 #[derive(Serialize)]
 struct Entry<'a> {
-    /// The offset by which the event can be resent.
-    offset: u64,
+    #[serde(rename = "ref")]
+    event_ref: EventRef,
     time: String,
     webhook: &'a str,
     reason: String,
@@ -102,7 +103,7 @@ fn entry<'a>(webhook: &'a str, event: &FeedEvent, codec: &Codec) -> Option<Entry
     let original = Egress { envelope: &envelope, origin: &letter.origin, ..codec.feed_event(event) };
     let json = codec.split_json(original);
     Some(Entry {
-        offset: letter.origin.seq,
+        event_ref: EventRef::of(&letter.origin),
         time: format_time(event.envelope.time_ms),
         webhook,
         reason: letter.reason.to_string(),

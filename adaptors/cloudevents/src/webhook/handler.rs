@@ -13,6 +13,7 @@ use framegate_broker::{DeathReason, Delivery, Envelope, Filter, Name, Outcome, P
 
 use super::attempts::{self, Attempt};
 use super::delivery::{Dispatcher, count_error, explain_error, signature};
+use super::event_ref::EventRef;
 use super::history::History;
 use super::payload::{self, Identity};
 use super::record::Record;
@@ -71,7 +72,7 @@ impl SubscriptionHandler {
             let attempt = Attempt {
                 id: report.id.to_owned(),
                 event_id: event.id.clone(),
-                offset: delivery.origin.seq,
+                event_ref: EventRef::of(&delivery.origin),
                 events: report.deliveries.len(),
                 number: delivery.attempt,
                 at_ms,

@@ -99,12 +99,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::webhook::event_ref::EventRef;
 
     fn attempt(number: u32) -> Attempt {
         Attempt {
             id: "m".to_owned(),
             event_id: "e".to_owned(),
-            offset: 7,
+            event_ref: EventRef::parse("3-7").unwrap(),
             events: 1,
             number,
             at_ms: 0,
@@ -122,7 +123,7 @@ mod tests {
         }
         let rendered = history.json();
         assert_eq!(rendered.as_array().map(Vec::len), Some(WEBHOOK_HISTORY_MAX));
-        let newest = json!({"id": "m", "eventId": "e", "offset": 7, "events": 1, "attempt": 105,
+        let newest = json!({"id": "m", "eventId": "e", "ref": "3-7", "offset": 7, "events": 1, "attempt": 105,
             "time": "1970-01-01T00:00:00Z", "durationMs": 3, "outcome": "retry", "error": "timed out"});
         assert_eq!(rendered[0], newest);
         assert_eq!(rendered[1]["status"], 500);

@@ -14,6 +14,7 @@ mod attempts;
 mod dead_letters;
 mod definitions;
 mod delivery;
+mod event_ref;
 mod handler;
 mod handshake;
 mod history;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use framegate_adaptor_api::internal::task;
 use framegate_broker::{Define, GroupStart, Offset, Reply};
 
+use super::event_ref::EventRef;
 use super::record::{Record, Status};
 use super::service::{Webhooks, unavailable};
 use crate::event::Location;
@@ -14,6 +15,7 @@ use crate::source::group::{START_POSITIONS, parse_start};
 
 /// The values of a replay's `until`, for error messages.
 const END_POSITIONS: &str = "latest, a cursor, offset:N or an RFC 3339 time that is not before from";
+const EVENT_REFS: &str = "the ref of an attempt or a dead letter, such as 12-345";
 
 impl Webhooks {
     /// Sends the events between the parameters `from` and `until` again. Other events that are still owed stay so.
@@ -41,15 +43,16 @@ impl Webhooks {
         Ok(count_of(&reply))
     }
 
-    /// Sends the event at the parameter `offset` again.
+    /// Sends the event that the parameter `ref` names again.
     pub(super) async fn resend_event(&self, record: &Record, query: &Query) -> Result<(), Problem> {
-        required(query, "offset", "the offset of an attempt or a dead letter")?;
-        let offset = Offset(query.number("offset", 0, u64::MAX - 1)?.unwrap_or_default());
+        let event = EventRef::parse(required(query, "ref", EVENT_REFS)?);
+        let event @ EventRef { topic_id, offset } = event.ok_or_else(|| query.invalid("ref", EVENT_REFS))?;
         refuse_disabled(record)?;
         self.prepare_resend(record).await?;
-        let resend = Define::Resend { topic: record.topic()?, group: record.group_name()?, offset };
+        let resend = Define::Resend { topic: record.topic()?, group: record.group_name()?, topic_id, offset };
         if count_of(&self.define(resend).await?) == 0 {
-            let detail = format!("offset {} is neither a dead letter nor a retained event", offset.0);
+            let detail =
+                format!("{event} is neither a dead letter nor a retained event of this subscription");
             return Err(Problem::new(404, "not_found", detail));
         }
         self.end_pause(record.id());

@@ -134,7 +134,7 @@ fn describe(define: &Define) -> Option<(&'static str, String)> {
             ("change group", format!("{group} of {topic}"))
         }
         Define::RetryNow { topic, group } => ("retry events", format!("{group} of {topic}")),
-        Define::Resend { topic, group, offset } => {
+        Define::Resend { topic, group, offset, .. } => {
             ("resend event", format!("{} of {topic} to {group}", offset.0))
         }
         Define::ReplayGroup { topic, group, from, .. } => {

@@ -30,7 +30,7 @@ const DETAILS: &Columns<Webhook> = &[
     ("evicted", |webhook| json!(webhook.dead_letters_evicted), Right),
 ];
 const ATTEMPTS: &Columns<Attempt> = &[
-    ("offset", |attempt| json!(attempt.offset), Right),
+    ("ref", |attempt| json!(attempt.r#ref), Left),
     ("time", |attempt| json!(attempt.time), Left),
     ("event", |attempt| json!(attempt.event_id), Left),
     ("attempt", |attempt| json!(attempt.attempt), Right),
@@ -39,7 +39,7 @@ const ATTEMPTS: &Columns<Attempt> = &[
     ("error", |attempt| json!(attempt.error), Left),
 ];
 const DEAD_LETTERS: &Columns<DeadLetter> = &[
-    ("offset", |letter| json!(letter.offset), Right),
+    ("ref", |letter| json!(letter.r#ref), Left),
     ("time", |letter| json!(letter.time), Left),
     ("reason", |letter| json!(letter.reason), Left),
     ("attempts", |letter| json!(letter.attempts), Right),
@@ -118,9 +118,9 @@ enum Action {
     Resend {
         /// Id of the webhook.
         id: String,
-        /// Send only the event at this offset, which `deliveries` and `dead-letters` show.
-        #[arg(long)]
-        offset: Option<u64>,
+        /// Send only the event with this ref, which `deliveries` and `dead-letters` show.
+        #[arg(long = "ref", value_name = "REF")]
+        event_ref: Option<String>,
     },
     /// Remove all dead letters of a webhook.
     Discard(Id),
@@ -163,7 +163,7 @@ struct DeadLetterPage {
 
 #[derive(Default, Serialize, Deserialize)]
 struct DeadLetter {
-    offset: u64,
+    r#ref: String,
     time: String,
     reason: String,
     attempts: u64,
@@ -186,7 +186,7 @@ struct Attempts {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Attempt {
-    offset: u64,
+    r#ref: String,
     time: String,
     event_id: String,
     attempt: u64,
@@ -287,12 +287,12 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
             let path = with_query(&path(id, "dead-letters"), &[("from", from.as_deref())]);
             admin.show(&api.read_reply(api.get(&path).call())?, format_dead_letters)
         }
-        Some(Action::Resend { id, offset }) => {
-            let (route, noun) = match offset {
-                Some(offset) => (format!("resend?offset={offset}"), "event"),
-                None => ("dead-letters/resend".to_owned(), "dead letter"),
+        Some(Action::Resend { id, event_ref }) => {
+            let (request, noun) = match event_ref {
+                Some(event_ref) => (api.post(&path(id, "resend")).query("ref", event_ref), "event"),
+                None => (api.post(&path(id, "dead-letters/resend")), "dead letter"),
             };
-            let reply = api.read_reply(api.post(&path(id, &route)).send_empty())?;
+            let reply = api.read_reply(request.send_empty())?;
             admin.show(&reply, |reply: &Resent| vec![format!("resending {}", counted(reply.resent, noun))])
         }
         Some(Action::Discard(Id { id })) => {

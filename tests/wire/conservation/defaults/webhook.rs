@@ -63,8 +63,8 @@ impl Webhook {
     pub(super) fn resend_last_dead_letter(&self, gateway: &Gateway) {
         let page =
             gateway.http().get(&format!("/v1/subscriptions/{}/dead-letters?from=latest&limit=1", self.id));
-        if let Some(offset) = page["deadLetters"][0]["offset"].as_u64() {
-            self.act(gateway, &format!("resend?offset={offset}"));
+        if let Some(event) = page["deadLetters"][0]["ref"].as_str() {
+            self.act(gateway, &format!("resend?ref={event}"));
         }
     }
 

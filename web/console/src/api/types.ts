@@ -37,7 +37,7 @@ export interface Engine {
 export interface WebhookAttempt {
   id: string;
   eventId: string;
-  offset: number;
+  ref: string;
   time: string;
   outcome: string;
   status?: number;
@@ -45,7 +45,7 @@ export interface WebhookAttempt {
 }
 
 export interface WebhookDeadLetter {
-  offset: number;
+  ref: string;
   time: string;
   reason: string;
   attempts: number;

@@ -107,12 +107,12 @@ const editing = (id: string, current: WebhookDefinition, headers: Condition): Ac
   },
 });
 
-const resendColumn = <T extends { offset: number }>(id: string): Column<T> =>
-  actionColumn(({ offset }) => [
+const resendColumn = <T extends { ref: string }>(id: string): Column<T> =>
+  actionColumn(({ ref }) => [
     {
       label: "Send again",
       async run() {
-        await request("POST", path`v1/subscriptions/${id}/resend`, { params: { offset } });
+        await request("POST", path`v1/subscriptions/${id}/resend`, { params: { ref } });
         return "The event is pending again.";
       },
     },
@@ -236,7 +236,7 @@ function DeadLetters({ id }: { id: string }): JSX.Element {
             label="Dead letters"
             columns={[...DEAD_LETTER_COLUMNS, resendColumn<WebhookDeadLetter>(id)]}
             rows={[...deadLetters].reverse()}
-            rowKey={(letter) => `${letter.offset} ${letter.time}`}
+            rowKey={(letter) => `${letter.ref} ${letter.time}`}
           />
         )}
       </Loaded>

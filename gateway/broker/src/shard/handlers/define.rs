@@ -14,7 +14,7 @@ use crate::state::GROUP_BIT;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
-use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::ids::{ConnectionId, QueueId, Seq, TopicId};
 use crate::types::internal::{RESERVED_PREFIX, is_relay_queue};
 use crate::types::marks::{Mark, QueueMarks};
 use crate::types::name::Name;
@@ -140,7 +140,9 @@ fn apply(
             group::replay(shard, vhost, &topic, &group, from, before)
         }
         Define::RetryNow { topic, group } => group::retry_now(shard, vhost, &topic, &group),
-        Define::Resend { topic, group, offset } => group::resend(shard, vhost, &topic, &group, offset),
+        Define::Resend { topic, group, topic_id, offset } => {
+            group::resend(shard, vhost, &topic, &group, (TopicId(topic_id), offset))
+        }
     }
 }
 

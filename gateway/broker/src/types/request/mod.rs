@@ -493,6 +493,8 @@ pub enum Define {
         topic: Name,
         /// The group name.
         group: Name,
+        /// The [`Origin::id`](crate::Origin::id) with which the group first read the event.
+        topic_id: u32,
         /// The offset at which the group first read the event.
         offset: Offset,
     },

@@ -93,14 +93,23 @@ fn stored_envelope(group: &Name, reason: DeathReason, origin: &Origin, original:
 }
 
 /// Returns the group and the offset of each unsettled copy of a group's event in one topic of its store.
-pub(super) fn find_copies_of(shard: &Shard, id: QueueId, offset: u64, topic: &Name) -> Vec<(QueueId, u64)> {
+pub(super) fn find_copies_of(
+    shard: &Shard,
+    id: QueueId,
+    event: (TopicId, Offset),
+    topic: &Name,
+) -> Vec<(QueueId, u64)> {
     let state = shard.log.logged();
     let holder = state.group(id).and_then(|group| find(shard, &group.vhost, topic, &group.spec.name).ok());
     let Some(GroupView { group, topic }) = holder.and_then(|id| GroupView::new(state, id)) else {
         return Vec::new();
     };
     let copies = topic.entries.iter_from(group.floor()).map(|(copy, _)| copy);
-    let copies = copies.filter(|copy| group.is_unsettled(*copy) && original_of(topic, *copy).0.seq == offset);
+    let is_of_event = |copy| {
+        let (origin, _) = original_of(topic, copy);
+        (TopicId(origin.id), Offset(origin.seq)) == event
+    };
+    let copies = copies.filter(|copy| group.is_unsettled(*copy) && is_of_event(*copy));
     copies.map(|copy| (group.id, copy)).collect()
 }
 

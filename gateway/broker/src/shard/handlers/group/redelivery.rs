@@ -12,7 +12,7 @@ use crate::shard::group::GroupView;
 use crate::shard::handlers::Shard;
 use crate::types::error::BrokerError;
 use crate::types::group::GroupStart;
-use crate::types::ids::{Offset, QueueId, Seq};
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::name::Name;
 use crate::types::request::Reply;
 
@@ -74,22 +74,23 @@ pub(crate) fn resend(
     vhost: &Name,
     topic: &Name,
     name: &Name,
-    Offset(offset): Offset,
+    event @ (topic_id, Offset(offset)): (TopicId, Offset),
 ) -> Result<Reply, BrokerError> {
     let id = find(shard, vhost, topic, name)?;
     let view = GroupView::new(shard.log.logged(), id).filter(|_| has_dead_letter_store(name));
     let Some((view, store)) = view.and_then(|view| Some((view, store_of(view.group)?))) else {
         return Err(BrokerError::NotSupported { what: "resending one event to a consumer group" });
     };
-    let is_retained = view.topic.next_event(offset).is_some_and(|(found, _)| found == offset);
+    let is_retained =
+        view.topic.id == topic_id && view.topic.next_event(offset).is_some_and(|(found, _)| found == offset);
     let original = (is_retained && view.group.is_unsettled(offset)).then_some((id, offset));
-    let owed = original.or_else(|| find_copies_of(shard, id, offset, &store.resent).pop());
+    let owed = original.or_else(|| find_copies_of(shard, id, event, &store.resent).pop());
     if let Some((holder, offset)) = owed {
         end_delays(shard, holder, offset..offset + 1);
         return Ok(Reply::Removed { messages: 1 });
     }
 
-    let dead_letters = find_copies_of(shard, id, offset, &store.dead);
+    let dead_letters = find_copies_of(shard, id, event, &store.dead);
     let Some(source) = dead_letters.first().copied().or(is_retained.then_some((id, offset))) else {
         return Ok(Reply::Removed { messages: 0 });
     };
