@@ -36,6 +36,11 @@ impl DeferredReads {
         self.reads.push(read);
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.reads.is_empty()
+    }
+
     pub(crate) fn take_all(&mut self) -> Vec<DeferredRead> {
         mem::take(&mut self.reads)
     }

@@ -186,6 +186,11 @@ impl Shard {
         self.compactor.relocate(bodies, &mut self.ctx);
     }
 
+    /// Returns whether a read waits for the open block to close.
+    pub(crate) fn has_deferred_reads(&self) -> bool {
+        !self.deferred_reads.is_empty()
+    }
+
     pub(crate) fn is_relocating(&self) -> bool {
         self.compactor.is_relocating()
     }

@@ -8,6 +8,7 @@ use super::rig::{Peer, Rig, frame, name};
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{FeedItem, From, Subscribe, Subscription};
 use crate::shard::command::Command;
+use crate::shard::log::segment_usage::LiveBody;
 use crate::types::definition::TopicSpec;
 use crate::types::request::{Define, Publish, Request};
 
@@ -82,6 +83,23 @@ fn setup() -> (Rig, Peer, String) {
 fn earliest_replays_every_retained_event_of_all_topics() {
     let (mut rig, _peer, _) = setup();
     let subscription = subscribe(&mut rig, From::Earliest);
+    assert_eq!(read_to_end(&mut rig, subscription), ["l1", "l2", "l3", "s2", "l4", "end"]);
+}
+
+#[test]
+fn replay_waits_for_the_block_into_which_its_events_were_relocated() {
+    let (mut rig, _peer, _) = setup();
+    let mut subscription = subscribe(&mut rig, From::Earliest);
+    let mut bodies = Vec::new();
+    rig.shard.logged().freeze().bodies(&mut |owner, body| bodies.push(LiveBody { owner, body }));
+    rig.shard.start_relocation(bodies);
+    rig.wait(1000);
+    rig.pass();
+    while rig.shard.is_relocating() {
+        rig.handle_next_command();
+    }
+    assert!(rig.read(&mut subscription).is_empty() && subscription.is_replaying());
+    rig.run_until_idle();
     assert_eq!(read_to_end(&mut rig, subscription), ["l1", "l2", "l3", "s2", "l4", "end"]);
 }
 

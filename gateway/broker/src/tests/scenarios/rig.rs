@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{Claim, Report, ShardId};
@@ -32,6 +33,9 @@ use crate::types::request::{
     Settle,
 };
 use crate::types::route::RouteTask;
+
+/// How long a test waits for a background thread before it fails.
+const BACKGROUND_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// A shard with its store, command queue and injected time.
 pub(crate) struct Rig {
@@ -220,7 +224,8 @@ impl Rig {
 
     /// Blocks until a background thread sends a command, and handles it.
     pub(crate) fn handle_next_command(&mut self) {
-        let command = self.commands.recv().expect("the shard holds a sender");
+        let command =
+            self.commands.recv_timeout(BACKGROUND_WAIT_MAX).expect("no background thread has answered");
         self.shard.handle(command, self.now);
     }
 
@@ -261,18 +266,24 @@ impl Rig {
         answer.try_recv().expect("no immediate reply").map(Subscription::new)
     }
 
-    /// Returns all items that are available to a subscription.
+    /// Returns all items that are available to a subscription. It is still replaying if it needs another pass.
     pub(crate) fn read(&mut self, subscription: &mut Subscription) -> Vec<FeedItem> {
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         let mut context = Context::from_waker(&waker);
         let mut items = Vec::new();
+        let deadline = Instant::now() + BACKGROUND_WAIT_MAX;
         loop {
             match subscription.poll_next(&mut context, &mut items, usize::MAX >> 1) {
                 Poll::Ready(true) => {}
                 Poll::Ready(false) => panic!("the feed ended"),
                 Poll::Pending if subscription.is_replaying() => {
                     self.handle_queued_commands();
-                    std::thread::park();
+                    // A relocation whose read has just finished may have moved the next event into the open block.
+                    if self.shard.has_deferred_reads() {
+                        return items;
+                    }
+                    assert!(Instant::now() < deadline, "the replay is stuck");
+                    std::thread::park_timeout(BACKGROUND_WAIT_MAX);
                 }
                 Poll::Pending => return items,
             }

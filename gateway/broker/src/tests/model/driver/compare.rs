@@ -41,6 +41,9 @@ impl Simulation {
                     format!("subscription {slot}: {error}, received {}", describe_item(&item))
                 })?;
             }
+            needs_pass |= subscription.is_replaying();
+            if subscription.is_replaying() {
+            }
         }
         if self.rig.wait_for_read() {
             self.model.read_ms = self.rig.now.mono_ms;
