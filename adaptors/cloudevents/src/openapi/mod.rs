@@ -195,7 +195,7 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
              and `baggage` apply to events without their own.",
             settings.batch_events_max
         ))
-        .header("Prefer", "`return=representation`, `dedupe=none`", json!({"type": "string"}))
+        .header("Prefer", "`return=representation`, `results=each`, `dedupe=none`", json!({"type": "string"}))
         .header("Idempotency-Key", "Deduplicates retries of events without an id", json!({"type": "string"}))
         .query("type", TYPE, schemas::event_type())
         .body(false, [(EVENT, schema(event)), (BATCH, batch), ("*/*", json!({}))])

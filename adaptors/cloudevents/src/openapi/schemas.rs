@@ -201,7 +201,13 @@ pub(crate) fn published() -> Value {
         "items": {"anyOf": [position, {"type": "null"}]},
         "description": "Present if an engine stored any event: the position of each, or null for one that is stored locally.",
     });
-    let batch = json!({"accepted": natural, "positions": positions, "warnings": warnings()});
+    let results = json!({
+        "type": "array",
+        "items": single,
+        "description": "Present with `Prefer: results=each`, instead of `positions`: the result of each event.",
+    });
+    let batch =
+        json!({"accepted": natural, "positions": positions, "results": results, "warnings": warnings()});
     json!({"anyOf": [single, closed(&["accepted"], batch)]})
 }
 

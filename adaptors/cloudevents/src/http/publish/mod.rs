@@ -376,6 +376,33 @@ pub(crate) fn batch_accepted(count: usize, published: &[Published]) -> Value {
     body
 }
 
+/// The body of the 202 response for a batch whose request prefers `results=each`.
+#[derive(Serialize)]
+pub(crate) struct EachAccepted<'a> {
+    accepted: usize,
+    results: Vec<EventResult<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum EventResult<'a> {
+    Local(Accepted<'a>),
+    External(Value),
+}
+
+impl<'a> EachAccepted<'a> {
+    pub(crate) fn new(attributes: &'a [AttributeList], published: &[Published]) -> Self {
+        let results = attributes.iter().zip(published).map(|(attributes, published)| {
+            let accepted = Accepted::new(attributes, published);
+            match published.position {
+                None => EventResult::Local(accepted),
+                Some(position) => EventResult::External(with_position(json!(accepted), position)),
+            }
+        });
+        Self { accepted: attributes.len(), results: results.collect() }
+    }
+}
+
 /// Combines the errors of a batch. Returns `None` if every event is valid.
 pub(crate) fn batch_error(events: &[Result<PreparedEvent, Problem>]) -> Option<Problem> {
     let first = events.iter().find_map(|event| event.as_ref().err())?;

@@ -10,14 +10,14 @@ use axum::http::{HeaderMap, Response, StatusCode};
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::{Client, Warnings};
 use framegate_broker::external::EngineFailure;
-use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId, Role};
+use framegate_broker::{Answer, BrokerError, Effect, Publish, Reply, Request, RequestId, Role};
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 
 use super::target::{Target, publish_error, report_too_large};
 use super::{
-    Accepted, Mode, PreparedEvent, PublishContext, Submission, batch_accepted, batch_error, mistakes,
-    partial, prefers, read, with_position,
+    Accepted, EachAccepted, Mode, PreparedEvent, PublishContext, Submission, batch_accepted, batch_error,
+    mistakes, partial, prefers, read, with_position,
 };
 use crate::http::batch::{self, Label};
 use crate::http::problem::Problem;
@@ -104,15 +104,23 @@ async fn publish_batch(
     target: Option<&Target>,
     events: Vec<Result<PreparedEvent, Problem>>,
 ) -> Result<Response<Body>, Problem> {
-    let (status, mut body) = if prefers(headers, "return", "representation") {
-        publish_valid(context, client, target, events).await?
-    } else {
-        publish_all(client, target, events).await?
-    };
     let mut warnings = Warnings::default();
     if let Some(Target::Topic(topic)) = target {
         warnings.check_topic(topic);
     }
+    let count = events.len();
+    let (status, mut body) = if prefers(headers, "return", "representation") {
+        publish_valid(context, client, target, events).await?
+    } else if prefers(headers, "results", "each") {
+        let attributes: Vec<_> = events.iter().flatten().map(|event| event.attributes.clone()).collect();
+        let reply = publish_all(client, target, events).await?;
+        warnings.log(&context.codec.state);
+        let body = serde_json::to_vec(&warnings.attach(EachAccepted::new(&attributes, reply.published())));
+        let body = body.map_err(|error| Problem::new(500, "internal", error.to_string()))?;
+        return Ok(accepted_response(HeaderMap::new(), body.into()));
+    } else {
+        (StatusCode::ACCEPTED, batch_accepted(count, publish_all(client, target, events).await?.published()))
+    };
     warnings.log(&context.codec.state);
     if !warnings.as_slice().is_empty() {
         body["warnings"] = json!(warnings.as_slice());
@@ -125,19 +133,17 @@ async fn publish_all(
     client: &Client,
     target: Option<&Target>,
     events: Vec<Result<PreparedEvent, Problem>>,
-) -> Result<(StatusCode, Value), Problem> {
+) -> Result<Reply, Problem> {
     if let Some(problem) = batch_error(&events) {
         return Err(problem);
     }
     if events.is_empty() {
-        return Ok((StatusCode::ACCEPTED, batch_accepted(0, &[])));
+        return Ok(Reply::Done);
     }
     let events: Vec<_> = events.into_iter().flatten().collect();
     let labels: Vec<_> = events.iter().map(Label::of).collect();
     let reply = client.broker.call(&client.principal, &client.vhost, batch::request(events)).await;
-    let reply =
-        reply.map_err(|error| batch::refusal(error, &labels, |error| publish_error(target, error)))?;
-    Ok((StatusCode::ACCEPTED, batch_accepted(labels.len(), reply.published())))
+    reply.map_err(|error| batch::refusal(error, &labels, |error| publish_error(target, error)))
 }
 
 /// Publishes the valid events in order, and reports the others.
