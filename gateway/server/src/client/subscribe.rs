@@ -198,9 +198,14 @@ impl Subscriber<'_> {
                 Ok(len) => len,
                 Err(error) => return Ok(StreamEnd::Disconnected(error.to_string())),
             };
+            // The events of one read are printed with one write.
+            let mut lines = Vec::new();
             for event in parser.push(&buffer[..len]).map_err(FatalError::failed)? {
                 let data = String::from_utf8_lossy(&event.data);
                 if event.name == CONTROL_EVENT {
+                    if !flush(&mut lines)? {
+                        return Ok(StreamEnd::Finished);
+                    }
                     let control: Value = serde_json::from_str(&data).unwrap_or_default();
                     if control["live"] == true {
                         return Ok(StreamEnd::Finished);
@@ -217,12 +222,21 @@ impl Subscriber<'_> {
                 {
                     line = format!("{members},\"framegatecursor\":{}}}", Value::from(cursor));
                 }
-                if !print_line(&line)? || self.remaining == 0 {
-                    return Ok(StreamEnd::Finished);
+                lines.push(line);
+                if self.remaining == 0 {
+                    break;
                 }
+            }
+            if !flush(&mut lines)? || self.remaining == 0 {
+                return Ok(StreamEnd::Finished);
             }
         }
     }
+}
+
+/// Prints and removes the lines. Returns whether output is still open.
+fn flush(lines: &mut Vec<String>) -> Result<bool, FatalError> {
+    Ok(lines.is_empty() || print_line(&std::mem::take(lines).join("\n"))?)
 }
 
 /// Prints warnings, loss notices and errors to standard error. Fails if the error is not retryable.
