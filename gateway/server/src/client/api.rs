@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use ureq::http::Response;
+use ureq::http::{Response, StatusCode};
 use ureq::tls::TlsConfig;
 use ureq::typestate::{WithBody, WithoutBody};
 use ureq::{Agent, Body, Proxy, RequestBuilder};
@@ -194,9 +194,11 @@ impl Api {
 
     /// Describes an error response, preferring the `detail` of a problem document.
     pub(super) fn response_error(&self, mut response: Response<Body>) -> FatalError {
-        let status = response.status();
-        let body = response.body_mut().read_to_string().unwrap_or_default();
-        let problem = serde_json::from_str::<Value>(&body).unwrap_or_default();
+        self.problem_error(response.status(), &read_problem(&mut response))
+    }
+
+    /// Like [`Self::response_error`], for a response whose body has been read.
+    pub(super) fn problem_error(&self, status: StatusCode, problem: &Value) -> FatalError {
         // Further lines are indented, so that a name with a line break cannot pass for another message.
         let detail =
             problem["detail"].as_str().map(|text| Vec::from_iter(text.lines().map(escape)).join("\n  "));
@@ -215,6 +217,11 @@ impl Api {
         let message = format!("{} answered {}: {reason}{hint}", self.display_url, status.as_u16());
         FatalError { exit: Exit::Refused { status: status.as_u16() }, message }
     }
+}
+
+/// Returns the problem document of an error response, or null if it has none.
+pub(super) fn read_problem(response: &mut Response<Body>) -> Value {
+    serde_json::from_str(&response.body_mut().read_to_string().unwrap_or_default()).unwrap_or_default()
 }
 
 /// Appends a query parameter to `path` for each value that is set.

@@ -1,28 +1,28 @@
 //! `framegate pub`: publishes one CloudEvent, or one for each line of standard input.
 
-use std::io::{BufRead as _, Read as _};
+use std::io::Read as _;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use framegate_adaptor_api::Warnings;
 use framegate_adaptor_api::internal::decode_text;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use ureq::RequestBuilder;
 use ureq::typestate::WithBody;
 
 use super::api::segment;
-use super::event_data::{decode_lines, is_json, line_data, looks_like_csv, mistake};
-use super::input::{INPUT_BYTES_MAX, parse_pair};
+use super::event_data::{is_json, mistake};
+use super::input::parse_pair;
+use super::publish_lines::publish_lines;
 use super::{Api, VhostTarget, print_line};
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
 
 const DEFAULT_TYPE: &str = "framegate.cli";
 const DEFAULT_SOURCE: &str = "/framegate/cli";
-const EMPTY_INPUT: &str = "standard input is empty";
+pub(super) const EMPTY_INPUT: &str = "standard input is empty";
 /// Characters that a CloudEvents header value escapes.
 const HEADER: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
@@ -140,13 +140,18 @@ impl Message {
         for (name, value) in self.attributes(id) {
             request = request.header(format!("ce-{name}"), utf8_percent_encode(value, HEADER).to_string());
         }
-        for (name, value) in &self.header {
-            request = request.header("framegate-header", format!("{}={}", segment(name), segment(value)));
-        }
+        request = self.add_headers(request);
         match self.content_type_of(data) {
             Some(content_type) => request.header("content-type", content_type),
             None => request,
         }
+    }
+
+    /// Adds the message headers, which apply to every event of the request.
+    pub(super) fn add_headers(&self, request: RequestBuilder<WithBody>) -> RequestBuilder<WithBody> {
+        self.header.iter().fold(request, |request, (name, value)| {
+            request.header("framegate-header", format!("{}={}", segment(name), segment(value)))
+        })
     }
 
     /// Reads the data argument, which may stand for standard input.
@@ -190,11 +195,11 @@ impl Message {
         self.content_type.as_deref().is_none_or(|text| text.contains("/json") || text.contains("+json"))
     }
 
-    fn mistake_in(&self, data: &[u8]) -> Option<String> {
+    pub(super) fn mistake_in(&self, data: &[u8]) -> Option<String> {
         if self.may_be_json() { mistake(data) } else { None }
     }
 
-    fn may_be_csv(&self) -> bool {
+    pub(super) fn may_be_csv(&self) -> bool {
         self.may_be_json() || self.content_type.as_deref().is_some_and(|text| text.contains("/csv"))
     }
 }
@@ -209,13 +214,13 @@ pub(super) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     let api = Api::for_vhost(&args.target)?;
     let id = args.message.id();
     let receipt = if args.lines {
-        publish_lines(&api, &path, args, &id)?
+        publish_lines(&api, &path, &args.message, &id)?
     } else {
         let data = args.message.read_data(data)?;
         if let Some(mistake) = data.as_deref().and_then(|data| args.message.mistake_in(data)) {
             terminal::warn(format_args!("the data {mistake}"));
         }
-        send(&api, &path, args, &id, data.as_deref())?
+        send(&api, &path, &args.message, &id, data.as_deref())?
     };
     if let (Some(topic), None, None) = (&args.topic, &args.queue, &args.exchange)
         && is_queue_name(&api, topic, &receipt)
@@ -227,55 +232,15 @@ pub(super) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     Ok(Exit::Success)
 }
 
-/// Publishes each line as it arrives, and stops at the first failure. Returns the last response.
-fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<String, FatalError> {
-    let mut receipt = String::new();
-    let mut line = Vec::new();
-    let mut number = 0_u64;
-    let mut input = decode_lines(std::io::stdin().lock()).map_err(unreadable_input)?;
-    let mut warnings = Warnings::default();
-    let mut events = 0_u64;
-    let mut is_one_array = false;
-    let mut checks_csv = args.message.may_be_csv();
-    while (&mut input).take(INPUT_BYTES_MAX + 1).read_until(b'\n', &mut line).map_err(unreadable_input)? > 0 {
-        number += 1;
-        let stopped = |reason: &str| FatalError::failed(format!("stopped at line {number}: {reason}"));
-        if line.len() as u64 > INPUT_BYTES_MAX {
-            return Err(stopped(&format!("it is longer than {INPUT_BYTES_MAX} bytes")));
-        }
-        let data = line_data(&line);
-        if !data.trim_ascii().is_empty() {
-            events += 1;
-            is_one_array = events == 1 && data.starts_with(b"[") && is_json(data);
-            if let Some(mistake) = args.message.mistake_in(data) {
-                // The input may never end, so each warning is printed at once, until the list is full.
-                let printed = warnings.as_slice().len();
-                warnings.push(format_args!("line {number} {mistake}"));
-                warnings.as_slice()[printed..].iter().for_each(terminal::warn);
-            } else if checks_csv && looks_like_csv(data) {
-                checks_csv = false;
-                terminal::warn(format_args!(
-                    "line {number} looks like CSV, which is not parsed: each line becomes an event as written, \
-                     even a header or a part of a quoted cell; convert the file to JSON Lines, or pass \
-                     --content-type text/plain"
-                ));
-            }
-            let sent = send(api, path, args, &format!("{id}-{number}"), Some(data));
-            receipt = sent.map_err(|error| stopped(&error.message))?;
-        }
-        line.clear();
-    }
-    if events == 0 {
-        terminal::warn(EMPTY_INPUT);
-    } else if is_one_array {
-        terminal::warn("the JSON array became one event; for one event per element, use `jq -c '.[]'`");
-    }
-    Ok(receipt)
-}
-
 /// Publishes one event in binary mode, and prints and returns the response.
-fn send(api: &Api, path: &str, args: &PubArgs, id: &str, data: Option<&[u8]>) -> Result<String, FatalError> {
-    let request = args.message.describe(api.post(path), id, data);
+pub(super) fn send(
+    api: &Api,
+    path: &str,
+    message: &Message,
+    id: &str,
+    data: Option<&[u8]>,
+) -> Result<String, FatalError> {
+    let request = message.describe(api.post(path), id, data);
     let receipt = api.read_body(request.send(data.unwrap_or_default()))?;
     if !receipt.is_empty() {
         // The event is already published, so a failed write is not an error.
@@ -284,7 +249,7 @@ fn send(api: &Api, path: &str, args: &PubArgs, id: &str, data: Option<&[u8]>) ->
     Ok(receipt)
 }
 
-fn unreadable_input(error: impl std::fmt::Display) -> FatalError {
+pub(super) fn unreadable_input(error: impl std::fmt::Display) -> FatalError {
     FatalError::failed(format!("standard input cannot be read: {error}"))
 }
 

@@ -4,6 +4,7 @@ mod clients;
 pub(crate) mod configuration;
 mod help;
 mod identity;
+mod lines;
 mod messages;
 mod pub_sub;
 mod reference;
@@ -56,8 +57,11 @@ impl Cli {
             .spawn()
             .expect("the binary starts");
         // A command may exit without reading its input.
-        let _ = child.stdin.take().expect("a pipe").write_all(&self.stdin);
-        let output = child.wait_with_output().expect("the command ends");
+        let mut stdin = child.stdin.take().expect("a pipe");
+        let output = std::thread::scope(|scope| {
+            scope.spawn(move || stdin.write_all(&self.stdin));
+            child.wait_with_output().expect("the command ends")
+        });
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
         (output.status.code(), text(output.stdout), text(output.stderr))
     }
