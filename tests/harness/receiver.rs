@@ -46,6 +46,8 @@ impl ReceivedRequest {
 pub enum Reaction {
     /// Responds with a status, CRLF-terminated header lines and a body.
     Respond(u16, String, Vec<u8>),
+    /// Responds with 204 after this time. Other requests are served meanwhile.
+    Delay(Duration),
     /// Keeps the connection open without responding.
     Hang,
     /// Closes the connection without responding.
@@ -222,6 +224,12 @@ fn react(mut socket: &TcpStream, reader: &mut BufReader<TcpStream>, reaction: Re
                 if status == 204 { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
             let head = format!("HTTP/1.1 {status} X\r\n{headers}{length}\r\n");
             socket.write_all(&[head.as_bytes(), &body].concat()).is_ok()
+        }
+        Reaction::Delay(time) => {
+            // The peer sends nothing before the response, so only the timeout or a disconnect ends the read.
+            socket.set_read_timeout(Some(time)).expect("set timeout");
+            let _ = reader.read(&mut [0]);
+            socket.set_read_timeout(None).is_ok() && react(socket, reader, Reaction::status(204))
         }
         Reaction::Hang => {
             // Blocks until the peer disconnects.

@@ -104,9 +104,11 @@ pub(crate) const WEBHOOK_HEADER_BYTES_MAX: usize = 4096;
 /// Entries in a webhook's `types` list.
 pub(crate) const WEBHOOK_TYPES_MAX: usize = 50;
 /// The most concurrent requests per webhook.
-pub(crate) const WEBHOOK_INFLIGHT_MAX: u32 = 16;
-/// The default number of concurrent requests per webhook.
+pub(crate) const WEBHOOK_INFLIGHT_MAX: u32 = 256;
+/// The concurrent requests with which a webhook without a limit starts. An ordered one keeps that number.
 pub(crate) const WEBHOOK_INFLIGHT_DEFAULT: u32 = 4;
+/// The most concurrent requests that a receiver gets before it has shown that it keeps up.
+pub(crate) const WEBHOOK_INFLIGHT_START_MAX: u32 = 16;
 /// Events per webhook batch.
 pub(crate) const WEBHOOK_BATCH_MAX: u32 = 1000;
 /// The size at which a webhook batch is full.

@@ -203,8 +203,9 @@ async function checkContent(ui, clients) {
     await clients.publish("repaired", "late", 1);
     await ui.go("webhooks/repaired");
     await ui.expectRow("Attempts", { Outcome: "retry", Response: "400" });
-    await ui.act("Edit", { URL: sink });
+    await ui.act("Edit", { URL: sink, "Most concurrent requests": "2" });
     await ui.heading(sink).waitFor();
+    assert.equal((await clients.http("GET", "v1/subscriptions/repaired")).maxInflight, 2);
     await assertLayout(ui, "webhook-waiting");
     await ui.button("Retry now").click();
     await ui.expectRow("Attempts", { Outcome: "delivered", Attempt: "2" });

@@ -2,6 +2,7 @@
 
 mod attempts;
 mod batches;
+mod concurrency;
 mod dead_letters;
 mod fairness;
 mod faults;

@@ -14,6 +14,9 @@ pub fn set_connection_limit(state: &ServerState, max: usize) {
     state.get_or_init(|| Capacity::new(max));
 }
 
+/// No webhook raises its concurrency while this many connections are open, because each also takes memory.
+const GROWTH_CONNECTIONS_MAX: usize = 4096;
+
 pub(super) struct Capacity {
     permits: Arc<Semaphore>,
     total: usize,
@@ -40,5 +43,12 @@ impl Capacity {
     /// that they cannot starve other receivers.
     pub(super) fn allows_idle(&self) -> bool {
         self.permits.available_permits() > self.total / 2
+    }
+
+    /// Returns how many connections are left for webhooks that raise their concurrency. They stop at a third of the
+    /// capacity, so that they never cause a shortage, even if all their receivers hang.
+    pub(super) fn spare(&self) -> usize {
+        let open = self.total - self.permits.available_permits();
+        (self.total / 3).min(GROWTH_CONNECTIONS_MAX).saturating_sub(open)
     }
 }

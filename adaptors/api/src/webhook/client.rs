@@ -14,6 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::timeout;
 use tower::util::BoxCloneSyncService;
 
+use super::capacity::Capacity;
 use super::connector::{Connector, Transport};
 use super::error::SendError;
 use super::sink::Sink;
@@ -152,9 +153,8 @@ impl HttpClient {
         self.timeout
     }
 
-    /// Returns whether half of the server's outbound connections are in use.
-    pub(super) fn is_short_of_connections(&self) -> bool {
-        !self.connector.allows_idle()
+    pub(super) fn capacity(&self) -> &Capacity {
+        self.connector.capacity()
     }
 
     /// Sends a request and waits for the response headers.
@@ -182,7 +182,7 @@ impl HttpClient {
     ) -> Result<Response, SendError> {
         let request = build_request(sink, method, headers, body).map_err(SendError::broken)?;
         let result = timeout(self.timeout, pool.request(self, request)).await;
-        if !self.connector.allows_idle() {
+        if !self.capacity().allows_idle() {
             *pool.0.locked() = None;
         }
         let response = result.map_err(|_| SendError::timeout(self.timeout))?.map_err(|error| {

@@ -47,8 +47,8 @@ impl Connector {
         Self { tls: OnceCell::new_with(Some(Arc::new(config).into())), ..self }
     }
 
-    pub(super) fn allows_idle(&self) -> bool {
-        self.capacity.allows_idle()
+    pub(super) fn capacity(&self) -> &Capacity {
+        &self.capacity
     }
 
     /// Opens a connection. This has its own timeout, because the pool lets a connection attempt outlive the

@@ -146,8 +146,8 @@ impl Endpoint {
         None
     }
 
-    pub(super) fn is_short_of_connections(&self) -> bool {
-        self.client.is_short_of_connections()
+    pub(super) fn client(&self) -> &HttpClient {
+        &self.client
     }
 
     pub(super) async fn attempt(

@@ -11,6 +11,7 @@
 mod batch;
 mod capacity;
 pub(crate) mod client;
+mod concurrency;
 mod connector;
 pub(crate) mod definitions;
 mod endpoint;

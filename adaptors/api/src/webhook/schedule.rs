@@ -13,6 +13,8 @@ use framegate_broker::Delivery;
 use tokio::time::Instant;
 
 use super::batch::{Batching, NextBatch, UnsentDeliveries};
+use super::capacity::Capacity;
+use super::concurrency::{Answer, Concurrency};
 use super::endpoint::Attempt;
 use super::retry::Verdict;
 use super::throttle::Throttle;
@@ -48,7 +50,7 @@ pub(super) struct Schedule<'a> {
     pub(super) backlog: UnsentDeliveries,
     throttle: Option<&'a mut Throttle>,
     batching: Option<Batching>,
-    concurrency: u32,
+    concurrency: Concurrency,
     oldest_in_flight: u32,
     is_oldest_failing: bool,
     newest: Newest,
@@ -63,7 +65,7 @@ impl<'a> Schedule<'a> {
     pub(super) fn new(
         throttle: Option<&'a mut Throttle>,
         batching: Option<Batching>,
-        concurrency: u32,
+        concurrency: Concurrency,
     ) -> Self {
         let now = Instant::now();
         Self {
@@ -93,10 +95,19 @@ impl<'a> Schedule<'a> {
         self.oldest_in_flight > 0 || self.newest != Newest::Idle
     }
 
-    /// While `is_short_of_connections`, a worker sends one request at a time, so that receivers which hang leave
-    /// connections for the others.
-    pub(super) fn next(&mut self, now: Instant, is_short_of_connections: bool) -> Step {
-        if is_short_of_connections && self.has_request() {
+    /// Returns how many unsettled events fill all requests.
+    pub(super) fn prefetch(&self) -> u32 {
+        self.concurrency.limit().saturating_mul(self.events_per_request())
+    }
+
+    fn events_per_request(&self) -> u32 {
+        self.batching.map_or(1, |batching| batching.events_max)
+    }
+
+    /// While half of the server's connections are in use, a worker sends one request at a time, so that receivers which
+    /// hang leave connections for the others.
+    pub(super) fn next(&mut self, now: Instant, connections: &Capacity) -> Step {
+        if !connections.allows_idle() && self.has_request() {
             return Step::Wait(None);
         }
         if let Some(deadline) = self.throttle().and_then(|throttle| throttle.blocked_until(now)) {
@@ -106,11 +117,12 @@ impl<'a> Schedule<'a> {
             End::Oldest => [End::Newest, End::Oldest],
             End::Newest => [End::Oldest, End::Newest],
         };
+        let allowed = self.concurrency.allowed(connections.spare());
         let mut wake_at = None;
         for end in ends {
             let step = match end {
-                End::Oldest => self.next_oldest(now),
-                End::Newest => self.next_newest(now),
+                End::Oldest => self.next_oldest(now, allowed),
+                End::Newest => self.next_newest(now, allowed),
             };
             match step {
                 Step::Wait(deadline) => wake_at = wake_at.into_iter().chain(deadline).min(),
@@ -144,6 +156,12 @@ impl<'a> Schedule<'a> {
             End::Newest => self.newest = Newest::Idle,
         }
         let Some(attempt) = attempt else { return };
+        let answer = match attempt.verdict {
+            _ if attempt.is_unavailable() => Answer::Unavailable,
+            Verdict::Delivered => Answer::Accepted(attempt.duration),
+            _ => Answer::Refused,
+        };
+        self.concurrency.on_answer(answer, self.oldest_in_flight);
         if end == End::Oldest {
             self.is_oldest_failing = attempt.verdict != Verdict::Delivered;
         }
@@ -166,21 +184,27 @@ impl<'a> Schedule<'a> {
     }
 
     fn is_overtaking(&self) -> bool {
-        self.concurrency > 1 && self.throttle.is_some() && (self.is_oldest_failing || self.is_unavailable())
+        self.concurrency.limit() > 1
+            && self.throttle.is_some()
+            && (self.is_oldest_failing || self.is_unavailable())
     }
 
-    fn next_oldest(&mut self, now: Instant) -> Step {
+    fn next_oldest(&mut self, now: Instant, allowed: u32) -> Step {
         if let Some(end) = self.throttle().and_then(|throttle| throttle.paused_until(now)) {
             return Step::Wait(Some(end));
         }
         let is_shared = self.is_overtaking() || self.newest != Newest::Idle || self.backlog.newest.is_some();
-        let limit = if self.is_unavailable() { 1 } else { self.concurrency - u32::from(is_shared) };
+        let limit = if self.is_unavailable() { 1 } else { allowed - u32::from(is_shared) };
         if self.oldest_in_flight >= limit {
             return Step::Wait(None);
         }
         match self.backlog.next_batch(self.batching.as_ref(), now) {
             NextBatch::Ready(batch) => {
                 self.oldest_in_flight += 1;
+                // While batches have room, more requests would only make them smaller.
+                if batch.len() >= self.events_per_request() as usize || !self.backlog.is_empty() {
+                    self.concurrency.on_request(self.oldest_in_flight);
+                }
                 Step::Send(End::Oldest, batch)
             }
             NextBatch::WaitUntil(deadline) => Step::Wait(Some(deadline)),
@@ -188,8 +212,8 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    fn next_newest(&mut self, now: Instant) -> Step {
-        if self.newest != Newest::Idle || self.oldest_in_flight >= self.concurrency {
+    fn next_newest(&mut self, now: Instant, allowed: u32) -> Step {
+        if self.newest != Newest::Idle || self.oldest_in_flight >= allowed {
             return Step::Wait(None);
         }
         // A worker that holds no events gets each new one without fetching it.

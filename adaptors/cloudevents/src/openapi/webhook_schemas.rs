@@ -116,7 +116,6 @@ fn spec_properties() -> Value {
         "mode": one_of(&["binary", "structured", "batched"]),
         "maxBatch": number(1, WEBHOOK_BATCH_MAX.into()),
         "maxWaitMs": number(0, WEBHOOK_BATCH_WAIT_MAX.as_millis() as u64),
-        "maxInflight": number(1, WEBHOOK_INFLIGHT_MAX.into()),
         "ordered": {"type": "boolean", "description": "Sends the events of each `partitionkey` one at a time, in order."},
         "retry": closed(&[], retry),
         "handshake": {"type": "boolean", "description": "May be false only if `handshake_required` is off."},
@@ -128,9 +127,13 @@ fn spec_properties() -> Value {
         "attemptTopic": topic(),
         "secret": {"type": "string", "pattern": SECRET},
         "rate": number(1, 1_000_000),
+        "maxInflight": number(1, WEBHOOK_INFLIGHT_MAX.into()),
     }));
     for (name, schema) in optional {
         properties[name] = schema;
     }
+    properties["maxInflight"]["description"] =
+        "The most concurrent requests. By default, their number adapts to the receiver, or is 4 if `ordered` is set."
+            .into();
     properties
 }

@@ -176,6 +176,7 @@ impl Dispatcher {
         let access = OwnerAccess::of(http, &record.owner, label, move |login| {
             owned.spec.check_permissions(login, &vhost).is_ok()
         });
+        let (requests_min, requests_max) = spec.concurrency();
         let mut worker = Worker::new(
             // No group on a pattern can start there, so a worker that is still stopping cannot create its backlog again.
             record.group(GroupStart::Earliest)?,
@@ -183,7 +184,7 @@ impl Dispatcher {
             retry_policy(&spec.retry),
             handler,
         )
-        .concurrency(spec.inflight_max)
+        .adaptive_concurrency(requests_min, requests_max)
         .limit_unsettled_bytes()
         .owned_by(access);
         if spec.mode == Mode::Batched {

@@ -21,7 +21,7 @@ use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::limits::{
     WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX, WEBHOOK_HEADERS_MAX,
-    WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX,
+    WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_MAX, WEBHOOK_INFLIGHT_START_MAX, WEBHOOK_TYPES_MAX,
 };
 use crate::settings::{WebhookSettings, explain_refusal};
 use crate::source::group::{START_POSITIONS, parse_start};
@@ -58,9 +58,9 @@ pub(crate) struct Spec {
     /// How long a partial batch waits for more events.
     #[serde(default, rename = "maxWaitMs")]
     pub(crate) batch_wait_ms: u64,
-    /// The maximum number of concurrent requests.
-    #[serde(default = "default_inflight", rename = "maxInflight")]
-    pub(crate) inflight_max: u32,
+    /// The maximum number of concurrent requests. Releases up to 0.1.4 always store it, and read its absence as 4.
+    #[serde(default, rename = "maxInflight", skip_serializing_if = "Option::is_none")]
+    pub(crate) inflight_max: Option<u32>,
     /// Whether an event waits until the previous one with its `partitionkey` is settled. Releases up to 0.1.4 cannot
     /// read a record with this member, so it is stored only if set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -190,10 +190,6 @@ fn default_start() -> String {
 
 const fn default_batch() -> u32 {
     100
-}
-
-const fn default_inflight() -> u32 {
-    WEBHOOK_INFLIGHT_DEFAULT
 }
 
 const fn default_handshake() -> bool {
@@ -349,7 +345,7 @@ impl Spec {
         };
         range("maxBatch", self.batch_max.into(), 1, WEBHOOK_BATCH_MAX.into())?;
         range("maxWaitMs", self.batch_wait_ms, 0, WEBHOOK_BATCH_WAIT_MAX.as_millis() as u64)?;
-        range("maxInflight", self.inflight_max.into(), 1, WEBHOOK_INFLIGHT_MAX.into())?;
+        range("maxInflight", self.inflight_max.unwrap_or(1).into(), 1, WEBHOOK_INFLIGHT_MAX.into())?;
         range("rate", self.rate.unwrap_or(1).into(), 1, 1_000_000)?;
         range("retry/maxAttempts", self.retry.attempts_max.into(), 1, RETRY_ATTEMPTS_MAX.into())?;
         range("retry/maxAgeMs", self.retry.age_ms_max.unwrap_or(1), 1, 10 * RETRY_DELAY_MS_MAX)?;
@@ -358,6 +354,15 @@ impl Spec {
             range("retry/scheduleMs", *ms, 1, RETRY_DELAY_MS_MAX)?;
         }
         Ok(())
+    }
+
+    /// Returns the bounds within which the number of concurrent requests adapts to the receiver.
+    pub(crate) fn concurrency(&self) -> (u32, u32) {
+        match self.inflight_max {
+            Some(max) => (max.min(WEBHOOK_INFLIGHT_START_MAX), max),
+            None if self.ordered => (WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_DEFAULT),
+            None => (WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_MAX),
+        }
     }
 
     pub(crate) fn sink(&self, settings: &WebhookSettings) -> Result<Sink, Problem> {
@@ -470,7 +475,7 @@ mod tests {
     #[test]
     fn minimal_spec_gets_the_defaults() {
         let spec = read(&json!({})).unwrap();
-        assert_eq!((spec.mode, spec.inflight_max, spec.handshake), (Mode::Structured, 4, true));
+        assert_eq!((spec.mode, spec.inflight_max, spec.handshake), (Mode::Structured, None, true));
         assert_eq!((spec.retry.attempts_max, spec.start().unwrap()), (10, GroupStart::Latest));
         assert!(spec.filters().unwrap().is_empty());
         assert_eq!(serde_json::to_value(&spec).unwrap().get("ordered"), None);
@@ -538,7 +543,7 @@ mod tests {
             (json!({"handshake": false}), "/handshake"),
             (json!({"accept": "xml"}), "/accept"),
             (json!({"maxBatch": 0}), "/maxBatch"),
-            (json!({"maxInflight": 17}), "/maxInflight"),
+            (json!({"maxInflight": 257}), "/maxInflight"),
             (json!({"maxWaitMs": 60_001}), "/maxWaitMs"),
             (json!({"rate": 0}), "/rate"),
             (json!({"retry": {"maxAttempts": 0}}), "/retry/maxAttempts"),

@@ -81,6 +81,9 @@ enum Action {
         /// Send the events of each partition key one at a time, in order.
         #[arg(long)]
         ordered: bool,
+        /// Send at most this many requests at once [default: adapts to the receiver, or 4 with --ordered].
+        #[arg(long, value_name = "N")]
+        max_inflight: Option<u32>,
         /// Do not ask the receiver for its consent with OPTIONS; the server must allow that.
         #[arg(long)]
         no_handshake: bool,
@@ -236,7 +239,16 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
                 .ok_or_else(|| FatalError::failed(format!("webhook {id:?} does not exist")))?;
             admin.show(row, |webhook: &Webhook| details(webhook, &[WEBHOOKS, DETAILS].concat()))
         }
-        Some(Action::Add { topic, sink, id, attempt_topic, dead_letter_topic, ordered, no_handshake }) => {
+        Some(Action::Add {
+            topic,
+            sink,
+            id,
+            attempt_topic,
+            dead_letter_topic,
+            ordered,
+            max_inflight,
+            no_handshake,
+        }) => {
             let body = without_nulls(json!({
                 "id": id,
                 "attemptTopic": attempt_topic,
@@ -244,6 +256,7 @@ pub(super) fn webhooks(args: &WebhooksArgs) -> Result<Exit, FatalError> {
                 "sink": sink,
                 "deadLetterTopic": dead_letter_topic,
                 "ordered": ordered.then_some(true),
+                "maxInflight": max_inflight,
                 "handshake": !no_handshake,
             }));
             let request = api.post("/v1/subscriptions").content_type("application/json");

@@ -110,7 +110,8 @@ fn a_webhook_is_added_tested_enabled_resent_and_deleted() {
     let gateway = Gateway::start_with(Options::default().config(config));
     let cli = Cli::new(&gateway);
     let receiver = Receiver::with(|_| Reaction::status(204));
-    let added = cli.json(&format!("webhooks add news {}", receiver.url()));
+    let added = cli.json(&format!("webhooks add news {} --max-inflight 2", receiver.url()));
+    assert_eq!(added["maxInflight"], 2);
     let id = added["id"].as_str().expect("an id");
     cli.prints("webhooks", id);
     assert!(cli.ok(&format!("webhooks test {id}")).contains("204"));

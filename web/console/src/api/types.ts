@@ -61,4 +61,5 @@ export interface WebhookDefinition {
   sink: string;
   types?: string[];
   attemptTopic?: string;
+  maxInflight?: number;
 }

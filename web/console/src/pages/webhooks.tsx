@@ -59,12 +59,22 @@ const changeableFields = (current?: WebhookDefinition): Field[] => [
     initial: current?.attemptTopic,
     hint: "Receives an event for each attempt.",
   },
+  {
+    name: "maxInflight",
+    label: "Most concurrent requests",
+    type: "number",
+    min: 1,
+    max: 256,
+    initial: current?.maxInflight,
+    hint: "Leave it empty to adapt to the receiver. An ordered webhook then sends 4.",
+  },
 ];
 
 const readChangeable = (values: Values) => ({
   sink: values.text("sink"),
   types: values.text("types").split(/\r?\n/).filter(Boolean),
   attemptTopic: values.optional("attemptTopic") ?? null,
+  maxInflight: values.number("maxInflight") ?? null,
 });
 
 const creating: Action = {

@@ -5,7 +5,7 @@
 
 mod session;
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ pub struct Worker<H> {
     endpoint: Endpoint,
     policy: RetryPolicy,
     handler: H,
-    concurrency: u32,
+    concurrency: RangeInclusive<u32>,
     batching: Option<Batching>,
     throttle: Option<Throttle>,
     access: Option<OwnerAccess>,
@@ -120,7 +120,7 @@ impl<H: Handler> Worker<H> {
             endpoint,
             policy,
             handler,
-            concurrency: 1,
+            concurrency: 1..=1,
             batching: None,
             throttle: None,
             access: None,
@@ -132,7 +132,13 @@ impl<H: Handler> Worker<H> {
 
     /// Sets the maximum number of requests in flight.
     pub fn concurrency(self, requests: u32) -> Self {
-        Self { concurrency: requests.max(1), ..self }
+        self.adaptive_concurrency(requests, requests)
+    }
+
+    /// Starts with `min` requests in flight, and sends up to `max` while events wait and the receiver keeps up.
+    pub fn adaptive_concurrency(self, min: u32, max: u32) -> Self {
+        let min = min.max(1);
+        Self { concurrency: min..=max.max(min), ..self }
     }
 
     /// Sends several events per request.
@@ -171,7 +177,7 @@ impl<H: Handler> Worker<H> {
 
     /// Sends no request, and [gives up](Handler::give_up) on each event instead.
     pub fn disabled(self) -> Self {
-        Self { is_disabled: true, concurrency: DISABLED_PREFETCH, batching: None, ..self }
+        Self { is_disabled: true, batching: None, ..self.concurrency(DISABLED_PREFETCH) }
     }
 
     /// Delivers events until the broker stops, or until `cancel` is set or its sender is dropped.

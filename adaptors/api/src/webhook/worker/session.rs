@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use framegate_broker::internal::{DeadLetter, DeliveryOrder, RemovalWatcher};
 use framegate_broker::{
-    BrokerError, Connection, Consume, ConsumerId, DeathReason, Define, Delivery, Effect, Fetch, GroupSpec,
-    Lease, Outbox, Outcome, Position, Publish, Reply, Request, RequestId, Settle,
+    BrokerError, Connection, Consume, ConsumerId, Credit, DeathReason, Define, Delivery, Effect, Fetch,
+    GroupSpec, Lease, Outbox, Outcome, Position, Publish, Reply, Request, RequestId, Settle,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Completion, Handler, Report, Worker};
+use crate::webhook::concurrency::Concurrency;
 use crate::webhook::endpoint::{Attempt, random};
 use crate::webhook::retry::Verdict;
 use crate::webhook::schedule::{Schedule, Step};
@@ -24,7 +25,8 @@ const NEWEST: ConsumerId = ConsumerId(3);
 const DEFINE: RequestId = RequestId(1);
 const CONSUME: RequestId = RequestId(2);
 const RECORD: RequestId = RequestId(3);
-const LEAVE: RequestId = RequestId(4);
+const CREDIT: RequestId = RequestId(4);
+const LEAVE: RequestId = RequestId(5);
 /// The shortest time between two warnings about one webhook.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long an idle worker waits for its next event, with a permit and without one.
@@ -57,6 +59,8 @@ pub(super) struct Session<'a, H> {
     /// The latest fetch of the newest event.
     fetch: Option<RequestId>,
     schedule: Schedule<'a>,
+    /// The prefetch that the broker was last given.
+    prefetch: u32,
     /// The time that the handler last got from `on_pause`.
     next_attempt: Option<Instant>,
     removals: RemovalWatcher,
@@ -89,6 +93,8 @@ impl<'a, H: Handler> Session<'a, H> {
         removals: RemovalWatcher,
         throttle: Option<&'a mut Throttle>,
     ) -> Self {
+        let concurrency = Concurrency::new(&worker.concurrency, worker.endpoint.client().timeout());
+        let schedule = Schedule::new(throttle, worker.batching, concurrency);
         Self {
             worker,
             label,
@@ -96,7 +102,8 @@ impl<'a, H: Handler> Session<'a, H> {
             connection,
             last_request: LEAVE,
             fetch: None,
-            schedule: Schedule::new(throttle, worker.batching, worker.concurrency),
+            prefetch: schedule.prefetch(),
+            schedule,
             next_attempt: None,
             removals,
             has_joined: false,
@@ -109,8 +116,8 @@ impl<'a, H: Handler> Session<'a, H> {
         &self,
         order: DeliveryOrder,
     ) -> impl Future<Output = Result<(), BrokerError>> + use<'_, 'a, H> {
-        let Worker { concurrency, batching, group, second_group, .. } = self.worker;
-        let prefetch = concurrency.saturating_mul(batching.map_or(1, |batching| batching.events_max));
+        let Worker { group, second_group, .. } = self.worker;
+        let prefetch = self.prefetch;
         let join = |(consumer, group): (ConsumerId, &GroupSpec)| {
             let consume = Consume { prefetch: Some(prefetch), ..Consume::new(consumer, group.topic.clone()) };
             let member = self.worker.member(group, order);
@@ -123,10 +130,23 @@ impl<'a, H: Handler> Session<'a, H> {
         self.connection.submit([(CONSUMER, group)].into_iter().chain(second).flat_map(join).collect())
     }
 
+    fn consumers(&self) -> impl Iterator<Item = ConsumerId> + Clone + use<H> {
+        [CONSUMER].into_iter().chain(self.worker.second_group.is_some().then_some(SECOND_CONSUMER))
+    }
+
+    /// Lets the prefetch follow the concurrency, so that a worker holds no more events than it can send.
+    async fn update_prefetch(&mut self) -> Result<(), BrokerError> {
+        let prefetch = self.schedule.prefetch();
+        if std::mem::replace(&mut self.prefetch, prefetch) == prefetch {
+            return Ok(());
+        }
+        let credit = |consumer| (CREDIT, Request::Credit(Credit::Consumer(consumer, Some(prefetch))));
+        self.connection.submit(self.consumers().map(credit).collect()).await
+    }
+
     /// Returns the unsent events, including those that are on their way here, without using one of their attempts.
     async fn leave(self, exit: Exit) -> Result<Exit, BrokerError> {
-        let consumers =
-            [CONSUMER].into_iter().chain(self.worker.second_group.as_ref().map(|_| SECOND_CONSUMER));
+        let consumers = self.consumers();
         let releases = consumers.clone().chain([NEWEST]).map(Request::Release);
         let requests = consumers.map(Request::Cancel).chain(releases);
         self.connection.submit(requests.map(|request| (LEAVE, request)).collect()).await?;
@@ -150,7 +170,7 @@ impl<'a, H: Handler> Session<'a, H> {
                     break None;
                 }
                 let now = Instant::now();
-                match self.schedule.next(now, self.worker.endpoint.is_short_of_connections()) {
+                match self.schedule.next(now, self.worker.endpoint.client().capacity()) {
                     Step::Send(end, batch) => in_flight.push(self.worker.send(end, batch)),
                     Step::FetchNewest => self.fetch_newest().await?,
                     Step::Wait(deadline) => {
@@ -296,6 +316,7 @@ impl<'a, H: Handler> Session<'a, H> {
         let Completion { end, deliveries, unencodable, request } = completion;
         let now = Instant::now();
         self.schedule.on_sent(end, request.as_ref().map(|(_, attempt)| attempt), now);
+        self.update_prefetch().await?;
         self.settle(&unencodable, std::iter::repeat(Outcome::Undeliverable)).await?;
         let Some((id, attempt)) = request else { return Ok(()) };
 
