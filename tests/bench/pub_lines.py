@@ -41,7 +41,7 @@ def timed(command: list[str], server: int, piped: bytes = b"") -> tuple[Times, l
 
 def run_framegate(binary: str, lines: list[bytes]) -> dict[str, Times]:
     with running([binary, "--ports-file=ports", "--listen-only=http=127.0.0.1:0"], "") as (home, server):
-        until((home / "ports").exists, "the server to start")
+        until("the server to start", (home / "ports").exists)
         url = f"--url={json.loads((home / 'ports').read_text())['http']}"
         times, receipts = timed([binary, "pub", "t", "--lines", url], server, b"\n".join(lines))
         if len(receipts) != len(lines):
@@ -61,7 +61,7 @@ def run_redis(lines: list[bytes]) -> dict[str, Times]:
     head = b"*5\r\n$4\r\nXADD\r\n$1\r\nt\r\n$1\r\n*\r\n$4\r\ndata\r\n"
     commands = b"".join(b"%s$%d\r\n%s\r\n" % (head, len(line), line) for line in lines)
     with running(["redis-server", "config"], f'bind 127.0.0.1\nport {port}\nappendonly yes\nsave ""\n') as (_, server):
-        until(lambda: subprocess.run([*client, "ping"], capture_output=True, check=False).stdout, "Redis to start")
+        until("Redis to start", lambda: subprocess.run([*client, "ping"], capture_output=True, check=False).stdout)
         times, _ = timed([*client, "--pipe"], server, commands)
         if int(subprocess.check_output([*client, "xlen", "t"])) != len(lines):
             raise RuntimeError("Redis did not store every line")
