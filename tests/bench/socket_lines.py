@@ -60,7 +60,8 @@ def running(command: list[str], config: str) -> Iterator[tuple[Path, int]]:
             try:
                 yield Path(home), process.pid
             finally:
-                process.kill()
+                # A server that trains the compiler writes its profile as it exits.
+                process.terminate()
 
 
 def connect(port: int) -> socket.socket:
