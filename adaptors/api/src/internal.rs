@@ -25,6 +25,8 @@ pub use crate::http::websocket::websocket_router;
 pub use crate::jobs::{JOB_STATES, job_frame, state_name};
 pub use crate::json::array::read_array;
 pub use crate::json::object::read_members;
+pub use crate::json::scan::{JsonScanner, JsonText, compact_json};
+pub use crate::json::string::{put_decimal, put_json_string};
 pub use crate::nearest::nearest_name;
 pub use crate::payload::structured::is_structured;
 pub use crate::plugin::broker_hooks::{BrokerHooks, EventFilter, broker_hooks, route_hooks};

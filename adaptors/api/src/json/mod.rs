@@ -3,3 +3,5 @@
 pub(crate) mod array;
 pub(crate) mod compact;
 pub(crate) mod object;
+pub(crate) mod scan;
+pub(crate) mod string;

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use framegate_frame::Frame;
 use framegate_frame::names::{DATACONTENTTYPE, ID, JOBID};
-use serde_json::value::RawValue;
 
 use super::cache::{LIMITS, SHARED_BYTES_MIN};
 use super::media::{BINARY, FORM, JSON, MediaClass, TEXT, compression, essence};
+use crate::json::scan::JsonText;
 use crate::msgpack::{self, Item, JSON_EXPANSION_MAX, Raw};
 use crate::text::{BYTE_ORDER_MARK, strip_byte_order_mark};
 
@@ -78,5 +78,5 @@ fn unpack(value: Raw<'_>) -> Option<(&str, Cow<'_, [u8]>)> {
 
 pub(super) fn valid_json(data: &[u8]) -> Option<&[u8]> {
     let json = strip_byte_order_mark(data);
-    serde_json::from_slice::<&RawValue>(json).is_ok().then_some(json)
+    JsonText::from_bytes(json).map(|_| json)
 }
