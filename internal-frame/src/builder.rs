@@ -132,7 +132,8 @@ impl FrameBuilder {
         if self.remaining() != 0 {
             return Err(FrameError::DataMismatch { need: self.announced(), have: self.received() });
         }
-        Ok(Frame::from_parts(Bytes::from(self.buffer), self.header, self.names))
+        let is_detached = self.buffer.len() == self.buffer.capacity();
+        Ok(Frame::from_parts(Bytes::from(self.buffer), self.header, self.names, is_detached))
     }
 
     fn announced(&self) -> usize {
@@ -298,6 +299,16 @@ mod tests {
         let frame = builder.finish().unwrap();
         assert_eq!(Frame::parse(frame.as_bytes().clone(), &Limits::GATEWAY).unwrap(), frame);
         assert!(frame.data().iter().all(|&byte| byte == 7));
+    }
+
+    #[test]
+    fn detaching_copies_only_a_frame_that_may_share_its_buffer() {
+        let built = event(0).finish().unwrap();
+        let address = built.as_bytes().as_ptr();
+        assert_eq!(built.clone().into_detached().as_bytes().as_ptr(), address);
+        let copy = Frame::parse(built.as_bytes().clone(), &Limits::GATEWAY).unwrap().into_detached();
+        assert_ne!(copy.as_bytes().as_ptr(), address);
+        assert_eq!((copy.attr("id"), &copy), (Some("1"), &built));
     }
 
     #[test]

@@ -35,15 +35,17 @@ pub struct Frame {
     count: u16,
     kind: FrameKind,
     flags: Flags,
+    /// Whether the buffer is known to hold nothing but this frame.
+    is_detached: bool,
 }
 
 impl Frame {
     /// Wraps validated bytes with their header and name index.
     #[inline]
-    pub(crate) fn from_parts(bytes: Bytes, header: Header, names: NameIndex) -> Self {
+    pub(crate) fn from_parts(bytes: Bytes, header: Header, names: NameIndex, is_detached: bool) -> Self {
         let Header { kind, flags, seq, count, data_bytes } = header;
         let data_start = bytes.len() as u32 - data_bytes;
-        Self { bytes, names, data_start, seq, count, kind, flags }
+        Self { bytes, names, data_start, seq, count, kind, flags, is_detached }
     }
 
     /// Returns the message type.
@@ -71,6 +73,12 @@ impl Frame {
     #[inline]
     pub fn attr(&self, name: &str) -> Option<&str> {
         self.names.find(self.area(), name.as_bytes()).map(text)
+    }
+
+    /// Returns whether an attribute has this value. It is cheaper than comparing the result of [`Frame::attr`].
+    #[inline]
+    pub fn has_attr(&self, name: &str, value: &str) -> bool {
+        self.names.find(self.area(), name.as_bytes()) == Some(value.as_bytes())
     }
 
     /// Iterates over all attributes in wire order, including duplicates and the private attribute.
@@ -119,6 +127,17 @@ impl Frame {
     #[inline]
     pub fn into_bytes(self) -> Bytes {
         self.bytes
+    }
+
+    /// Copies the frame if it may be a slice of a larger buffer, which it would keep alive.
+    #[inline]
+    #[must_use]
+    pub fn into_detached(mut self) -> Self {
+        if !self.is_detached {
+            self.bytes = Bytes::copy_from_slice(&self.bytes);
+            self.is_detached = true;
+        }
+        self
     }
 
     /// Returns the encoded attributes, which lie between the header and the data.

@@ -79,6 +79,7 @@ mod limits;
 mod name_index;
 pub mod names;
 mod parse;
+mod pattern;
 mod plan;
 mod private;
 mod request;
@@ -92,6 +93,7 @@ pub use frame::Frame;
 pub use head::FrameHead;
 pub use kind::{Flags, FrameKind};
 pub use limits::{ATTRIBUTES_CEILING, Limits, NameRule};
+pub use pattern::AttributePattern;
 
 pub use chunk::StreamChunk;
 pub use event::Event;

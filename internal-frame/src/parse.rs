@@ -19,7 +19,7 @@ impl Frame {
     #[inline]
     pub fn parse(bytes: Bytes, limits: &Limits) -> Result<Frame, FrameError> {
         let (header, names) = check(&bytes, limits)?;
-        Ok(Frame::from_parts(bytes, header, names))
+        Ok(Frame::from_parts(bytes, header, names, false))
     }
 
     /// Checks the frame against a different set of limits.

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use framegate_broker::HeaderTable;
 use framegate_frame::Frame;
-use framegate_frame::names::DATACONTENTTYPE;
+use framegate_frame::names::{DATACONTENTTYPE, JOBID};
 
 use super::accept::Accept;
 use super::cache::{Conversion, ConversionCache};
 use super::json::{is_untyped, lossless_json, prefer_json};
-use super::media::{MSGPACK, MediaClass, compression, essence};
+use super::media::{JSON, MSGPACK, MediaClass, compression, essence};
 use super::structured::{EventFormat, has_event_type, is_structured};
 use crate::msgpack::{self, Raw};
-use crate::text::strip_byte_order_mark;
+use crate::text::{BYTE_ORDER_MARK, strip_byte_order_mark};
 use crate::{Egress, FrameAdaptor};
 
 /// Maximum data size of a structured event. Such an event includes per-queue attributes, so its consumers
@@ -67,7 +67,7 @@ impl Converter {
     #[inline]
     #[must_use]
     pub fn convert<'f>(&self, frame: &'f Frame, accept: Accept) -> Cow<'f, Frame> {
-        if self.wants_json(accept) {
+        if self.wants_json(accept) && !is_plain_json(frame) {
             self.apply(self.unwrap_event(frame), Conversion::PreferJson, prefer_json)
         } else {
             Cow::Borrowed(frame)
@@ -83,6 +83,9 @@ impl Converter {
     /// Like [`Self::to_binary_event`], but always converts MessagePack that has a JSON form.
     #[must_use]
     pub fn to_event<'f>(&self, frame: &'f Frame, accept: Accept) -> Cow<'f, Frame> {
+        if is_plain_json(frame) {
+            return Cow::Borrowed(frame);
+        }
         let frame = self.to_binary_event(frame, accept);
         if !self.wants_json(accept) && class_of(&frame) == MediaClass::MessagePack {
             return self.apply(frame, Conversion::LosslessJson, lossless_json);
@@ -188,6 +191,14 @@ impl fmt::Debug for Converter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Converter").field("prefer_json", &self.prefer_json).finish_non_exhaustive()
     }
+}
+
+/// Returns whether the frame is of the most common kind, which no consumer needs converted.
+#[inline]
+fn is_plain_json(frame: &Frame) -> bool {
+    frame.has_attr(DATACONTENTTYPE, JSON)
+        && frame.attr(JOBID).is_none()
+        && !frame.data().starts_with(BYTE_ORDER_MARK)
 }
 
 fn class_of(frame: &Frame) -> MediaClass {

@@ -85,6 +85,11 @@ impl ReadAlarm {
         }
     }
 
+    /// Returns whether [`Self::clear`] has anything to clear, so that a batch of reads can skip its lock.
+    pub(crate) fn has_unreadable_messages(&self) -> bool {
+        !self.failures().is_empty()
+    }
+
     /// Raises the alarm for an entry of the key-value store. Logs once per key.
     pub(crate) fn raise_key(&self, key: &ScopedKey, error: &str) {
         if self.keys().insert(key.clone()) {

@@ -14,6 +14,7 @@ use crate::types::error::BrokerError;
 
 /// The length of `u64::MAX` in base 36.
 const DIGITS_MAX: usize = 13;
+const SHARD: &[u8] = b".0:";
 /// The cursors of retained messages have position 0 and this generation, apart from the bits of their id.
 const RETAINED_GENERATION: u64 = 0xa5a5_a500_0000_0000;
 const RETAINED_ID_MASK: u64 = (1 << 40) - 1;
@@ -41,6 +42,16 @@ pub struct Cursor {
 }
 
 impl Cursor {
+    /// Returns the string form, for an encoder that writes one for each event.
+    #[must_use]
+    pub fn text(self) -> CursorText {
+        let mut text = CursorText { bytes: [0; _], start: 2 * DIGITS_MAX + SHARD.len() };
+        text.prepend_base36(self.position.0);
+        SHARD.iter().rev().for_each(|byte| text.prepend(*byte));
+        text.prepend_base36(self.generation.0);
+        text
+    }
+
     /// Returns the cursor of a retained message, which has no position in the log. Resuming from it starts again
     /// with the last value of each topic. `id` keeps the cursors distinct, because clients acknowledge by them.
     pub(crate) fn of_retained_message(id: u64) -> Self {
@@ -54,25 +65,51 @@ impl Cursor {
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_base36(f, self.generation.0)?;
-        f.write_str(".0:")?;
-        write_base36(f, self.position.0)
+        f.write_str(self.text().as_str())
     }
 }
 
-fn write_base36(f: &mut fmt::Formatter<'_>, mut value: u64) -> fmt::Result {
-    let mut digits = [0_u8; DIGITS_MAX];
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        let digit = (value % 36) as u8;
-        digits[at] = if digit < 10 { b'0' + digit } else { b'a' + digit - 10 };
-        value /= 36;
-        if value == 0 {
-            break;
-        }
+/// The string form of a cursor, without an allocation. It needs no escapes in JSON.
+#[derive(Debug, Clone, Copy)]
+pub struct CursorText {
+    /// The text is at the end.
+    bytes: [u8; 2 * DIGITS_MAX + SHARD.len()],
+    start: usize,
+}
+
+impl CursorText {
+    /// Returns the text as ASCII bytes.
+    #[inline]
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes[self.start..]
     }
-    f.write_str(std::str::from_utf8(&digits[at..]).map_err(|_| fmt::Error)?)
+
+    /// Returns the text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(self.as_bytes()).unwrap_or_default()
+    }
+
+    fn prepend(&mut self, byte: u8) {
+        self.start -= 1;
+        self.bytes[self.start] = byte;
+    }
+
+    fn prepend_base36(&mut self, mut value: u64) {
+        const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+        // Each division waits for the previous one, so one step takes two digits.
+        while value >= 36 {
+            let pair = (value % (36 * 36)) as usize;
+            value /= 36 * 36;
+            self.prepend(DIGITS[pair % 36]);
+            self.prepend(DIGITS[pair / 36]);
+            if value == 0 {
+                return;
+            }
+        }
+        self.prepend(DIGITS[value as usize]);
+    }
 }
 
 impl FromStr for Cursor {
@@ -126,6 +163,12 @@ mod tests {
         let cursor = Cursor { generation: Generation(u64::MAX), position: Lsn(36) };
         assert_eq!(cursor.to_string(), "3w5e11264sgsf.0:10");
         assert_eq!(read("3w5e11264sgsf.0:10"), Some((u64::MAX, 36)));
+        for (position, digits) in [(0, "0"), (35, "z"), (1295, "zz"), (1296, "100"), (46_656, "1000")] {
+            assert_eq!(
+                Cursor { position: Lsn(position), ..cursor }.to_string(),
+                format!("3w5e11264sgsf.0:{digits}")
+            );
+        }
         assert_eq!(read("a.0:0"), Some((10, 0)));
     }
 

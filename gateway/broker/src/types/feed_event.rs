@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
-use framegate_frame::{Frame, Limits};
+use framegate_frame::Frame;
 use smallvec::SmallVec;
 
 use crate::lock::LockExt as _;
@@ -38,6 +38,8 @@ pub struct FeedEvent {
     is_ephemeral: bool,
     /// Set once a client has removed the event from its topic.
     is_withdrawn: AtomicBool,
+    /// Set by [`Self::is_first_read`] and [`Self::encoded`].
+    was_read: AtomicBool,
     /// The cached encodings, by format name.
     encodings: Mutex<SmallVec<[(&'static str, Bytes); 2]>>,
     /// The copy for untrusted readers, once one has asked. It is `None` if they may read this event as it is.
@@ -103,6 +105,7 @@ impl FeedEvent {
             origin,
             is_ephemeral: false,
             is_withdrawn: AtomicBool::new(false),
+            was_read: AtomicBool::new(false),
             encodings: Mutex::default(),
             redacted: OnceLock::new(),
             original: Weak::new(),
@@ -134,6 +137,23 @@ impl FeedEvent {
         self.kept.is_none() && !self.is_ephemeral
     }
 
+    /// Returns `true` to the first caller, and perhaps to concurrent ones. That subscriber may be the only one, so it
+    /// can skip the cost of [`Self::encoded`].
+    #[inline]
+    pub fn is_first_read(&self) -> bool {
+        let is_first = !self.was_read.load(Ordering::Relaxed);
+        if is_first {
+            self.was_read.store(true, Ordering::Relaxed);
+        }
+        is_first
+    }
+
+    /// Returns whether no other subscriber has encoded the event or can do so later, as in a replay.
+    #[inline]
+    pub fn is_unshared(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) == 1 && !self.was_read.load(Ordering::Relaxed)
+    }
+
     /// Returns the cached encoding for `format`, calling `encode` on first use. Concurrent callers wait for
     /// the result.
     ///
@@ -143,6 +163,7 @@ impl FeedEvent {
         if let Some((_, bytes)) = encodings.iter().find(|(name, _)| *name == format) {
             return bytes.clone();
         }
+        self.was_read.store(true, Ordering::Relaxed);
         // An encoder's buffer often has spare capacity.
         let (capacity, bytes) = match encode(self).try_into_mut() {
             Ok(buffer) => (buffer.capacity(), buffer.freeze()),
@@ -192,10 +213,7 @@ impl FeedEvent {
 /// Copies a small frame for an event. It may be a slice of a much larger read buffer, which the event would
 /// keep alive without counting it.
 pub(crate) fn detach(frame: Frame) -> Frame {
-    if frame.as_bytes().len() >= DETACH_BYTES_MAX {
-        return frame;
-    }
-    Frame::parse(Bytes::copy_from_slice(frame.as_bytes()), &Limits::GATEWAY).unwrap_or(frame)
+    if frame.as_bytes().len() >= DETACH_BYTES_MAX { frame } else { frame.into_detached() }
 }
 
 /// An item yielded by a subscription.

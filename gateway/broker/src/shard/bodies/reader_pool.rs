@@ -371,7 +371,8 @@ impl Reader {
     fn read_events(&self, events: Vec<StoredEvent>) -> ReadEvents {
         let locations: Vec<_> = events.iter().map(|event| event.body).collect();
         let alarm = &self.shared.read_alarm;
-        let mut read = ReadEvents::default();
+        let has_failures = alarm.has_unreadable_messages();
+        let mut read = ReadEvents { events: Vec::with_capacity(events.len()), ..ReadEvents::default() };
         for (event, result) in events.into_iter().zip(self.fetch(&locations)) {
             let StoredEvent { body, cursor, envelope, origin, key } = event;
             let topic = TopicId(origin.id);
@@ -380,7 +381,8 @@ impl Reader {
                 BodyRead::Frame(frame) => {
                     match &key {
                         Some(key) => alarm.clear_key(key),
-                        None => alarm.clear(BodySource::Topic(topic), offset.0),
+                        None if has_failures => alarm.clear(BodySource::Topic(topic), offset.0),
+                        None => {}
                     }
                     let is_large = frame.as_bytes().len() >= LARGE_BYTES_MIN;
                     let frame =
