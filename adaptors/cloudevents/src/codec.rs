@@ -16,10 +16,14 @@ use crate::adaptor::{NAME, NOW_MS};
 use crate::event::{BareData, DataChunks, DataFormat, Event, JsonFormat, Receipt};
 use crate::metrics::Counters;
 
+/// A larger event gets a buffer of its own, which the connection writes by reference.
+pub(crate) const COPIED_BYTES_MAX: usize = 4096;
+
 /// Converts messages through the registry's adaptor and counts lossy conversions.
 #[derive(Clone)]
 pub(crate) struct Codec {
     adaptor: Arc<dyn FrameAdaptor>,
+    has_layers: bool,
     converter: Converter,
     accept: Accept,
     pub(crate) state: ServerState,
@@ -32,6 +36,11 @@ pub(crate) struct ChunkedEvent {
     /// The whole event, unless there is a `rest`.
     pub(crate) head: Bytes,
     pub(crate) rest: Option<DataChunks>,
+}
+
+/// Returns whether only the caller reads an event, and it is small enough to copy into the output.
+pub(crate) fn is_unshared(event: &Arc<FeedEvent>) -> bool {
+    event.is_unshared() && event.frame.as_bytes().len() <= COPIED_BYTES_MAX
 }
 
 /// JSON text in two parts. Large data is in `tail`, where consumers share it.
@@ -50,6 +59,7 @@ impl Codec {
     pub(crate) fn new(adaptors: &Adaptors, state: &ServerState) -> Arc<Self> {
         Arc::new(Self {
             adaptor: adaptors.resolve(NAME),
+            has_layers: adaptors.has_layers(),
             converter: adaptors.converter().clone(),
             accept: Accept::Default,
             headers: adaptors.headers().clone(),
@@ -129,6 +139,24 @@ impl Codec {
         Ok(self.encode_json(self.feed_event(event), format)?.head)
     }
 
+    /// Appends an event, or nothing if it fails. For an event with one reader, this saves a buffer and a copy.
+    pub(crate) fn put_json(
+        &self,
+        message: Egress<'_>,
+        format: JsonFormat,
+        out: &mut BytesMut,
+    ) -> Result<(), AdaptError> {
+        let mut format = JsonFormat { allows_chunks: false, ..format };
+        // A layer must see the whole event.
+        if self.has_layers {
+            out.extend_from_slice(&self.encode_json(message, format)?.head);
+            return Ok(());
+        }
+        format.put(Egress { frame: &self.to_event(message.frame), ..message }, out)?;
+        self.counters.dropped_attributes.add(format.dropped_attributes);
+        Ok(())
+    }
+
     /// Like [`Self::json`], but without buffering large data.
     pub(crate) fn chunked_json(
         &self,
@@ -150,8 +178,7 @@ impl Codec {
 
     /// Like [`Self::chunked_json`], with the event's offset and cursor.
     pub(crate) fn chunked_history_json(&self, event: &FeedEvent) -> Result<ChunkedEvent, AdaptError> {
-        let format = JsonFormat { cursor: Some(event.cursor), ..JsonFormat::for_feed(event) };
-        self.encode_json(self.feed_event(event), format)
+        self.encode_json(self.feed_event(event), JsonFormat::for_history(event))
     }
 
     /// Like [`Self::split_json`], with the event's offset and cursor.

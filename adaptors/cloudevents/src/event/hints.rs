@@ -29,22 +29,22 @@ impl<'a> Hints<'a> {
 
     /// Returns whether the data was a JSON value without a content type.
     pub(crate) fn implied_json(self) -> bool {
-        self.flag('j')
+        self.flag(b'j')
     }
 
     /// Returns whether the data was binary without a content type.
     pub(crate) fn opaque(self) -> bool {
-        self.flag('b')
+        self.flag(b'b')
     }
 
     /// Returns whether the data was a JSON string although its media type is not textual.
     pub(crate) fn text(self) -> bool {
-        self.flag('t')
+        self.flag(b't')
     }
 
     /// Returns whether the data was present but empty.
     pub(crate) fn empty(self) -> bool {
-        self.flag('e')
+        self.flag(b'e')
     }
 
     /// Returns the JSON type that the attribute `name` was published with.
@@ -64,8 +64,8 @@ impl<'a> Hints<'a> {
         self.0.split(';').skip(1).any(|typed| typed.strip_prefix('f') == Some(name))
     }
 
-    fn flag(self, flag: char) -> bool {
-        self.0.split(';').next().is_some_and(|flags| flags.contains(flag))
+    fn flag(self, flag: u8) -> bool {
+        self.0.bytes().take_while(|byte| *byte != b';').any(|byte| byte == flag)
     }
 }
 

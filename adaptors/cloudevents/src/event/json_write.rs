@@ -4,22 +4,19 @@
 //! and a form is a string. With `accept=json`, both become JSON if they parse, and otherwise text. Compressed data,
 //! and data that exceeds 128 MiB as JSON, always go into `data_base64`.
 
-use base64::display::Base64Display;
+use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use framegate_adaptor_api::payload::{MediaClass, compression};
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::internal::{JsonText, put_decimal, put_json_string};
+use framegate_adaptor_api::payload::{JSON, MediaClass, compression};
 use framegate_adaptor_api::{AdaptError, Egress, msgpack};
 use framegate_broker::{Cursor, Delivery, FeedEvent, Offset, Token};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind};
-use serde::ser::{SerializeMap, Serializer as _};
-use serde_json::value::RawValue;
 
-use super::attributes::{
-    ACCEPTED_AT, ACK_ID, ATTEMPT, AttributeVisitor, CURSOR, EPHEMERAL, OFFSET, hints_of, visit,
-};
+use super::attributes::{ACK_ID, ATTEMPT, CURSOR, EPHEMERAL, OFFSET, hints_of};
 use super::chunks::{ChunkEncoding, DataChunks};
-use super::model::Scalar;
+use super::json_attributes::{put_accepted_at, put_attributes};
 use super::rules::check_value;
 
 /// Escaping can multiply the size of data. Beyond this size, base64 is used instead.
@@ -67,62 +64,73 @@ impl JsonFormat {
         Self { offset, has_time: !is_ephemeral, is_ephemeral, allows_chunks: true, ..Self::default() }
     }
 
+    /// Like [`Self::for_feed`], with the event's cursor.
+    pub(crate) fn for_history(event: &FeedEvent) -> Self {
+        Self { cursor: Some(event.cursor), ..Self::for_feed(event) }
+    }
+
     /// Returns the format for the consumer of a queue or group, which allows chunks.
     pub(crate) fn for_delivery(receipt: Option<Receipt>) -> Self {
         Self { receipt, has_time: true, allows_chunks: true, ..Self::default() }
     }
 
     pub(crate) fn encode(&mut self, message: Egress<'_>) -> Result<Bytes, AdaptError> {
+        let mut out = BytesMut::new();
+        self.put(message, &mut out)?;
+        Ok(out.freeze())
+    }
+
+    /// Appends the event, or nothing if it fails.
+    pub(crate) fn put(&mut self, message: Egress<'_>, out: &mut BytesMut) -> Result<(), AdaptError> {
         let frame = message.frame;
         require_event(frame)?;
         let payload = Payload::new(frame);
         if self.allows_chunks && DataChunks::applies_to(frame) {
             self.rest = payload.data.chunks(frame);
         }
-        let data_len = if self.rest.is_some() { 0 } else { payload.data.size_hint() };
-        let mut out = Vec::with_capacity(512 + data_len);
-        self.serialize(message, &payload, &mut out).map_err(undeliverable)?;
-        if self.rest.is_some() {
-            // The last chunk closes the object.
-            out.pop();
-        }
-        Ok(out.into())
-    }
-
-    fn serialize(
-        &mut self,
-        message: Egress<'_>,
-        payload: &Payload<'_>,
-        out: &mut Vec<u8>,
-    ) -> serde_json::Result<()> {
-        let mut serializer = serde_json::Serializer::new(out);
-        let mut map = serializer.serialize_map(None)?;
-        let mut attributes = AttributeWriter { map: &mut map, dropped: 0, result: Ok(()) };
-        visit(message, payload.media_type, &mut attributes);
-        self.dropped_attributes = attributes.dropped;
-        attributes.result?;
+        out.reserve(512 + if self.rest.is_some() { 0 } else { payload.data.size_hint() });
+        self.dropped_attributes = put_attributes(message, payload.media_type, out);
         if let Some(offset) = self.offset {
             // A string, because a CloudEvents integer has only 32 bits.
-            map.serialize_entry(OFFSET, &format_args!("{}", offset.0))?;
+            put_member(out, OFFSET, b"\"");
+            put_decimal(out, offset.0);
+            out.extend_from_slice(b"\"");
         }
         if let Some(cursor) = self.cursor {
-            map.serialize_entry(CURSOR, &format_args!("{cursor}"))?;
+            put_member(out, CURSOR, b"\"");
+            out.extend_from_slice(cursor.text().as_bytes());
+            out.extend_from_slice(b"\"");
         }
-        if let Some(time) = self.has_time.then(|| accepted_at(message)).flatten() {
-            map.serialize_entry(ACCEPTED_AT, &format_args!("{time}"))?;
+        if self.has_time {
+            put_accepted_at(message, out);
         }
         if self.is_ephemeral {
-            map.serialize_entry(EPHEMERAL, &true)?;
+            put_member(out, EPHEMERAL, b"true");
         }
         if self.rest.is_none() {
-            payload.data.serialize_into(&mut map)?;
+            payload.data.put(out);
         }
         if let Some(Receipt { token, attempt }) = self.receipt {
-            map.serialize_entry(ACK_ID, &format_args!("{:032x}", token.0))?;
-            map.serialize_entry(ATTEMPT, &attempt)?;
+            put_member(out, ACK_ID, b"");
+            put_json_string(out, uuid::Uuid::from_u128(token.0).simple().encode_lower(&mut [0; 32]));
+            put_member(out, ATTEMPT, b"");
+            put_decimal(out, attempt.into());
         }
-        map.end()
+        // Otherwise, the last chunk closes the object.
+        if self.rest.is_none() {
+            out.extend_from_slice(b"}");
+        }
+        Ok(())
     }
+}
+
+/// Appends a comma, a name that needs no escapes, and the start of the value.
+#[inline(always)]
+fn put_member(out: &mut BytesMut, name: &str, value: &[u8]) {
+    out.extend_from_slice(b",\"");
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(b"\":");
+    out.extend_from_slice(value);
 }
 
 /// Returns the time at which the broker accepted a message. That of an old retained message is unknown.
@@ -148,11 +156,10 @@ impl DataFormat {
             self.chunks = Some(chunks);
             return Ok(Bytes::new());
         }
-        let mut serializer = serde_json::Serializer::new(Vec::with_capacity(32 + data.size_hint()));
-        let mut map = serializer.serialize_map(None).map_err(undeliverable)?;
-        data.serialize_into(&mut map).and_then(|()| map.end()).map_err(undeliverable)?;
-        let object = Bytes::from(serializer.into_inner());
-        Ok(object.slice(1..object.len() - 1))
+        let mut out = BytesMut::with_capacity(32 + data.size_hint());
+        data.put(&mut out);
+        let comma_len = out.len().min(1);
+        Ok(out.freeze().slice(comma_len..))
     }
 }
 
@@ -168,8 +175,8 @@ impl BareData {
         let slice = |bytes: &[u8]| frame.data_bytes().slice_ref(bytes);
         let (encoding, data) = match Payload::new(frame).data {
             DataMember::Absent => (ChunkEncoding::Text, Bytes::new()),
-            DataMember::Json(json) => (ChunkEncoding::Json, slice(json.get().as_bytes())),
-            DataMember::Transcoded(json) => (ChunkEncoding::Json, json.get().to_owned().into()),
+            DataMember::Json(json) => (ChunkEncoding::Json, slice(json.as_bytes())),
+            DataMember::Transcoded(json) => (ChunkEncoding::Json, json.into()),
             DataMember::Text(text) => (ChunkEncoding::Text, slice(text.as_bytes())),
             DataMember::Base64(bytes) => (ChunkEncoding::Base64, slice(bytes)),
         };
@@ -219,7 +226,11 @@ impl<'a> Payload<'a> {
         let hints = stored_hints.unwrap_or_default();
         let data = frame.data();
         let is_valid = |text: &&str| check_value(DATACONTENTTYPE, text).is_ok();
-        let media_type = frame.attr(DATACONTENTTYPE).filter(|_| !hints.implied_json()).filter(is_valid);
+        let media_type = match frame.has_attr(DATACONTENTTYPE, JSON) {
+            _ if hints.implied_json() => None,
+            true => Some(JSON),
+            false => frame.attr(DATACONTENTTYPE).filter(is_valid),
+        };
         let class = match media_type {
             Some(media_type) => MediaClass::of(media_type),
             None if hints.opaque() => MediaClass::Binary,
@@ -230,7 +241,7 @@ impl<'a> Payload<'a> {
         let class = if hints.text() && class != MediaClass::Json { MediaClass::Text } else { class };
         let member = match class {
             _ if data.is_empty() && !hints.empty() => Some(DataMember::Absent),
-            MediaClass::Json => serde_json::from_slice(data).ok().map(DataMember::Json),
+            MediaClass::Json => JsonText::from_bytes(data).map(|json| DataMember::Json(json.text)),
             MediaClass::Text if fits_when_escaped(data, EXPANDED_BYTES_MAX) => {
                 std::str::from_utf8(data).ok().map(DataMember::Text)
             }
@@ -240,14 +251,14 @@ impl<'a> Payload<'a> {
             MediaClass::MessagePack | MediaClass::Text | MediaClass::Binary => None,
         };
         match member.unwrap_or(DataMember::Base64(data)) {
-            data @ DataMember::Transcoded(_) => Self { media_type: Some("application/json"), data },
+            data @ DataMember::Transcoded(_) => Self { media_type: Some(JSON), data },
             data => Self { media_type, data },
         }
     }
 }
 
-fn transcode(data: &[u8]) -> Option<Box<RawValue>> {
-    RawValue::from_string(String::from_utf8(msgpack::to_json(data)?).ok()?).ok()
+fn transcode(data: &[u8]) -> Option<String> {
+    String::from_utf8(msgpack::to_json(data)?).ok().filter(|json| JsonText::parse(json).is_some())
 }
 
 /// Returns whether `text` takes at most `bytes_max` bytes as the content of a JSON string.
@@ -262,8 +273,8 @@ pub(super) fn fits_when_escaped(text: &[u8], bytes_max: usize) -> bool {
 
 enum DataMember<'a> {
     Absent,
-    Json(&'a RawValue),
-    Transcoded(Box<RawValue>),
+    Json(&'a str),
+    Transcoded(String),
     Text(&'a str),
     Base64(&'a [u8]),
 }
@@ -272,21 +283,29 @@ impl DataMember<'_> {
     fn size_hint(&self) -> usize {
         match self {
             Self::Absent => 0,
-            Self::Json(json) => json.get().len(),
-            Self::Transcoded(json) => json.get().len(),
+            Self::Json(json) => json.len(),
+            Self::Transcoded(json) => json.len(),
             Self::Text(text) => text.len(),
             Self::Base64(bytes) => bytes.len().div_ceil(3) * 4,
         }
     }
 
-    fn serialize_into<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+    /// Appends a comma and the member, if there is one.
+    fn put(&self, out: &mut BytesMut) {
         match self {
-            Self::Absent => Ok(()),
-            Self::Json(json) => map.serialize_entry("data", json),
-            Self::Transcoded(json) => map.serialize_entry("data", json),
-            Self::Text(text) => map.serialize_entry("data", text),
+            Self::Absent => {}
+            Self::Json(json) => put_member(out, "data", json.as_bytes()),
+            Self::Transcoded(json) => put_member(out, "data", json.as_bytes()),
+            Self::Text(text) => {
+                put_member(out, "data", b"");
+                put_json_string(out, text);
+            }
             Self::Base64(bytes) => {
-                map.serialize_entry("data_base64", &format_args!("{}", Base64Display::new(bytes, &STANDARD)))
+                put_member(out, "data_base64", b"\"");
+                let start = out.len();
+                out.resize(start + self.size_hint(), 0);
+                STANDARD.encode_slice(bytes, &mut out[start..]).expect("the size is exact");
+                out.extend_from_slice(b"\"");
             }
         }
     }
@@ -294,32 +313,10 @@ impl DataMember<'_> {
     fn chunks(&self, frame: &Frame) -> Option<DataChunks> {
         let (encoding, bytes) = match self {
             Self::Absent | Self::Transcoded(_) => return None,
-            Self::Json(json) => (ChunkEncoding::Json, json.get().as_bytes()),
+            Self::Json(json) => (ChunkEncoding::Json, json.as_bytes()),
             Self::Text(text) => (ChunkEncoding::Text, text.as_bytes()),
             Self::Base64(bytes) => (ChunkEncoding::Base64, *bytes),
         };
         Some(DataChunks::new(encoding, frame.data_bytes().slice_ref(bytes)))
-    }
-}
-
-struct AttributeWriter<'a, M: SerializeMap> {
-    map: &'a mut M,
-    dropped: u64,
-    result: Result<(), M::Error>,
-}
-
-impl<M: SerializeMap> AttributeVisitor for AttributeWriter<'_, M> {
-    fn attribute(&mut self, name: &str, value: &str, scalar: Scalar) {
-        if self.result.is_ok() {
-            self.result = match scalar {
-                Scalar::Text => self.map.serialize_entry(name, value),
-                Scalar::Integer => self.map.serialize_entry(name, &value.parse::<i32>().ok()),
-                Scalar::Boolean => self.map.serialize_entry(name, &(value == "true")),
-            };
-        }
-    }
-
-    fn dropped(&mut self) {
-        self.dropped += 1;
     }
 }

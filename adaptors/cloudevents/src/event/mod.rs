@@ -7,6 +7,7 @@ mod chunks;
 mod error;
 mod frame;
 mod hints;
+mod json_attributes;
 mod json_read;
 mod json_write;
 mod media;

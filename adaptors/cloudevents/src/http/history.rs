@@ -4,18 +4,21 @@ use std::collections::VecDeque;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
+use bytes::BytesMut;
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::internal::{erase_topics, task};
 use framegate_broker::internal::EventRemoval;
 use framegate_broker::limits::{HISTORY_BYTES_MAX, REMOVAL_OFFSETS_MAX};
-use framegate_broker::{BrokerError, FeedEvent, GroupStart, History, HistoryQuery, Name, Offset};
+use framegate_broker::{
+    BrokerError, FeedEvent, GroupStart, History, HistoryQuery, Name, Offset, SharedEvent,
+};
 use serde_json::{Value, json};
 
 use super::problem::Problem;
 use super::query::Query;
-use super::response::{batch_response, json_response, with_loss_notice};
+use super::response::{BATCH, batch_response, json_response, typed_response, with_loss_notice};
 use crate::codec::Codec;
-use crate::event::Location;
+use crate::event::{DataChunks, JsonFormat, Location};
 use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, HISTORY_SEARCHED_MAX};
 use crate::source::filters;
 use crate::source::group::{START_POSITIONS, parse_start};
@@ -75,12 +78,30 @@ pub(crate) async fn read(
     if request.reverse {
         history.events.reverse();
     }
-    let events = history.events.iter().filter_map(|event| codec.chunked_history_json(event).ok());
-    let mut response = with_loss_notice(batch_response(events.collect()), history.is_lost);
+    let mut response = with_loss_notice(page_response(history.events, codec), history.is_lost);
     if let Some(next) = history.next {
         response.headers_mut().insert(NEXT, next.0.into());
     }
     Ok(response)
+}
+
+fn page_response(events: Vec<SharedEvent>, codec: &Codec) -> Response<Body> {
+    if events.iter().any(|event| DataChunks::applies_to(&event.frame)) {
+        return batch_response(
+            events.iter().filter_map(|event| codec.chunked_history_json(event).ok()).collect(),
+        );
+    }
+    let frame_bytes: usize = events.iter().map(|event| event.frame.as_bytes().len()).sum();
+    let mut json = BytesMut::with_capacity(frame_bytes + 256 * events.len() + 512);
+    json.extend_from_slice(b"[");
+    for event in events {
+        if codec.put_json(codec.feed_event(&event), JsonFormat::for_history(&event), &mut json).is_ok() {
+            json.extend_from_slice(b",");
+        }
+    }
+    json.truncate(json.strip_suffix(b",").map_or(1, <[u8]>::len));
+    json.extend_from_slice(b"]");
+    typed_response(BATCH, json.freeze())
 }
 
 /// Returns the cursor from which a subscriber receives every later event of a topic or pattern.

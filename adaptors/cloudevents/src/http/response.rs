@@ -14,7 +14,7 @@ use crate::codec::ChunkedEvent;
 use crate::event::join_batch;
 
 const EVENT: &str = "application/cloudevents+json";
-const BATCH: &str = "application/cloudevents-batch+json";
+pub(super) const BATCH: &str = "application/cloudevents-batch+json";
 
 pub(crate) fn typed_response(content_type: &'static str, body: impl Into<Body>) -> Response<Body> {
     let mut response = Response::new(body.into());

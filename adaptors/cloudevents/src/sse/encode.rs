@@ -9,7 +9,6 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::fmt::Write as _;
 use std::iter::once;
 
 use bytes::{Bytes, BytesMut};
@@ -28,9 +27,6 @@ use crate::limits::STREAM_COALESCE_BYTES;
 
 /// The keep-alive comment. It has no trailing blank line, because some clients would report an empty message.
 pub(super) const HEARTBEAT: &[u8] = b": heartbeat\n";
-
-/// Enough for any cursor.
-const CURSOR_BYTES: usize = 32;
 
 /// Event names that only the server may use: control messages, and what `EventSource` fires itself.
 const RESERVED_NAMES: [&str; 3] = [CONTROL_NAME, "error", "open"];
@@ -62,22 +58,39 @@ impl Format {
         };
         event.encoded(cache_key, |event| {
             codec.counters.sse_encoded.add(1);
-            let mut id = String::with_capacity(CURSOR_BYTES);
-            // Writing to memory cannot fail.
-            let _ = write!(id, "{}", event.cursor);
+            let id = event.cursor.text();
             let name = self.name(&event.frame, codec);
             let encoded = if self.is_bare {
                 codec.bare_data(codec.feed_event(event)).map(|BareData { chunks, is_json }| {
-                    builder(is_json, &id, name.as_deref()).encode(&chunks.collect::<Vec<_>>().concat())
+                    builder(is_json, id.as_str(), name.as_deref())
+                        .encode(&chunks.collect::<Vec<_>>().concat())
                 })
             } else {
-                codec.json(event).map(|json| builder(true, &id, name.as_deref()).encode(&json))
+                codec.json(event).map(|json| builder(true, id.as_str(), name.as_deref()).encode(&json))
             };
             match (encoded, topic_comment(event, codec)) {
                 (Ok(bytes), Some(comment)) => [comment, bytes].concat().into(),
                 (encoded, _) => encoded.unwrap_or_default(),
             }
         })
+    }
+
+    /// Appends a small event in the JSON format that no other subscriber reads.
+    pub(super) fn push_unshared(
+        self,
+        output: &mut Output,
+        event: &FeedEvent,
+        codec: &Codec,
+    ) -> Result<(), AdaptError> {
+        let out = &mut output.tail;
+        let start = out.len();
+        if let Some(comment) = topic_comment(event, codec) {
+            out.extend_from_slice(&comment);
+        }
+        let name = self.name(&event.frame, codec);
+        builder(true, event.cursor.text().as_str(), name.as_deref())
+            .put_with(out, |out| codec.put_json(codec.feed_event(event), JsonFormat::for_feed(event), out))
+            .inspect_err(|_| out.truncate(start))
     }
 
     /// Appends an event for one subscriber. Large data is encoded only as it is written.
@@ -175,6 +188,11 @@ impl Output {
         } else {
             self.push_part(Part::Bytes(bytes));
         }
+    }
+
+    /// Makes room for the small events of a batch at once.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.tail.reserve(bytes);
     }
 
     fn push_chunks(&mut self, chunks: impl Iterator<Item = Bytes> + Send + 'static) {

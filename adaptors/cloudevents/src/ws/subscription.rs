@@ -5,16 +5,20 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use framegate_adaptor_api::session::{Outbound, SubscriptionCharge};
+use framegate_adaptor_api::{AdaptError, Egress};
 use framegate_broker::{ConsumerId, Cursor, Seq, SlowConsumerPolicy};
 
 use super::op::{AckMode, Encoding, Subscribe};
 use super::pipeline::Slot;
-use super::write::{AckId, EventHeader, EventJson, finish};
+use super::write::{AckId, EventCursor, EventHeader, EventJson, finish, send};
 use crate::codec::{Codec, SplitJson};
+use crate::event::JsonFormat;
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::limits::UNCONFIRMED_BYTES_MAX;
 use crate::source::{Leased, Source};
+
+const EVENT_MEMBER: &[u8] = br#","event":"#;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -28,7 +32,7 @@ pub(crate) enum Kind {
 struct Outstanding {
     /// The number in the ack id: the queue position, or the delivery count for a topic.
     ack: u64,
-    cursor: String,
+    cursor: EventCursor,
 }
 
 pub(crate) struct Subscription {
@@ -61,6 +65,8 @@ pub(crate) struct Subscription {
     /// The number of events delivered so far.
     seq: u64,
     outstanding: VecDeque<Outstanding>,
+    /// The highest number that an ack id has had. A higher one cannot be outstanding already.
+    ack_max: u64,
     /// The header, the event and the provisional lease of each message that cannot be written yet.
     buffered: Vec<(BytesMut, SplitJson, Option<Seq>)>,
     buffered_bytes: usize,
@@ -101,45 +107,95 @@ impl Subscription {
             generation,
             seq: 0,
             outstanding: VecDeque::new(),
+            ack_max: 0,
             buffered: Vec::new(),
             buffered_bytes: 0,
         }
     }
 
     /// Writes an event, or buffers it while the subscription is unconfirmed or its feed is paused.
-    pub(crate) fn deliver(&mut self, event: Message<'_>, is_confirmed: bool, out: &mut Outbound) {
-        self.seq += 1;
-        let ack = (self.ack != AckMode::Auto).then_some(event.position.unwrap_or(self.seq));
-        if let Some(ack) = ack {
-            self.outstanding.retain(|old| old.ack != ack);
-            self.outstanding.push_back(Outstanding { ack, cursor: event.cursor.to_string() });
-        }
-        let ack = ack.map(|number| AckId { number, generation: self.generation });
-        let header = EventHeader {
-            sub: &self.name,
-            cursor: event.cursor,
-            seq: self.seq,
-            ack,
-            attempt: event.attempt,
-            is_replayed: self.marks_replayed,
-        };
+    ///
+    /// `json` is the encoded event, or only its data member for [`Encoding::Data`].
+    pub(super) fn deliver(
+        &mut self,
+        event: Message,
+        json: EventJson<'_>,
+        is_confirmed: bool,
+        out: &mut Outbound,
+    ) {
         let separator: &[u8] = match self.encoding {
-            Encoding::Structured => b",\"event\":",
-            Encoding::Data if event.json.text.head.is_empty() => b"",
+            Encoding::Structured => EVENT_MEMBER,
+            Encoding::Data if json.text.head.is_empty() => b"",
             Encoding::Data => b",",
         };
-        if !is_confirmed || (self.paused && self.kind == Kind::Topic) {
+        if self.must_buffer(is_confirmed) {
             let mut text = BytesMut::new();
-            header.write(&mut text);
+            self.header(event).write(&mut text);
             text.extend_from_slice(separator);
-            let json = event.json.text;
+            let json = json.text;
             self.buffered_bytes += text.len() + json.head.len() + json.tail.len();
             self.buffered.push((text, json, event.position.filter(|_| event.is_provisional).map(Seq)));
-            return;
+        } else {
+            self.header(event).write(out.buffer());
+            out.put(separator);
+            json.finish(b"}", out);
         }
-        header.write(out.buffer());
-        out.put(separator);
-        event.json.finish(b"}", out);
+        self.record(event);
+    }
+
+    /// Returns whether [`Self::deliver_unshared`] may be used.
+    pub(crate) fn takes_unshared(&self, is_confirmed: bool) -> bool {
+        self.encoding == Encoding::Structured && !self.must_buffer(is_confirmed)
+    }
+
+    /// Encodes a small event that no other subscriber reads directly into the output.
+    pub(crate) fn deliver_unshared(
+        &mut self,
+        event: Message,
+        content: Egress<'_>,
+        format: JsonFormat,
+        out: &mut Outbound,
+    ) -> Result<(), AdaptError> {
+        let buffer = out.buffer();
+        let start = buffer.len();
+        self.header(event).write(buffer);
+        buffer.extend_from_slice(EVENT_MEMBER);
+        self.codec.put_json(content, format, buffer).inspect_err(|_| buffer.truncate(start))?;
+        send(b"}", out);
+        self.record(event);
+        Ok(())
+    }
+
+    fn must_buffer(&self, is_confirmed: bool) -> bool {
+        !is_confirmed || (self.paused && self.kind == Kind::Topic)
+    }
+
+    /// Returns the number in the ack id of the next delivery, if it needs an ack.
+    fn next_ack(&self, event: Message) -> Option<u64> {
+        self.requires_acks().then_some(event.position.unwrap_or(self.seq + 1))
+    }
+
+    /// Returns the header of the next delivery.
+    fn header(&self, event: Message) -> EventHeader<'_> {
+        EventHeader {
+            sub: &self.name,
+            cursor: event.cursor,
+            seq: self.seq + 1,
+            ack: self.next_ack(event).map(|number| AckId { number, generation: self.generation }),
+            attempt: event.attempt,
+            is_replayed: self.marks_replayed,
+        }
+    }
+
+    fn record(&mut self, event: Message) {
+        if let Some(ack) = self.next_ack(event) {
+            if ack <= self.ack_max {
+                self.outstanding.retain(|old| old.ack != ack);
+            }
+            self.ack_max = self.ack_max.max(ack);
+            self.outstanding.push_back(Outstanding { ack, cursor: event.cursor });
+        }
+        self.seq += 1;
     }
 
     /// Stops a feed at once, because an event that is buffered here could not be removed any more.
@@ -210,7 +266,9 @@ impl Subscription {
     /// Removes outstanding deliveries by ack id. Removes nothing if any id is unknown.
     pub(crate) fn take(&mut self, ids: &[String]) -> Result<Vec<Seq>, Problem> {
         let positions = self.resolve(ids)?;
-        self.outstanding.retain(|delivery| !positions.contains(&Seq(delivery.ack)));
+        let mut acks: Vec<u64> = positions.iter().map(|position| position.0).collect();
+        acks.sort_unstable();
+        self.outstanding.retain(|delivery| acks.binary_search(&delivery.ack).is_err());
         Ok(positions)
     }
 
@@ -218,7 +276,11 @@ impl Subscription {
     pub(crate) fn resolve(&self, ids: &[String]) -> Result<Vec<Seq>, Problem> {
         let find = |id: &String| {
             let ack = AckId::parse(id).filter(|id| id.generation == self.generation).map(|id| id.number);
-            let outstanding = ack.filter(|ack| self.outstanding.iter().any(|delivery| delivery.ack == *ack));
+            // Deliveries are in order, unless one has been repeated.
+            let outstanding = ack.filter(|ack| {
+                self.outstanding.binary_search_by_key(ack, |delivery| delivery.ack).is_ok()
+                    || self.outstanding.iter().any(|delivery| delivery.ack == *ack)
+            });
             outstanding.map(Seq).ok_or_else(|| unknown(id))
         };
         ids.iter().map(find).collect()
@@ -226,7 +288,8 @@ impl Subscription {
 
     /// Removes the outstanding deliveries up to and including `cursor`.
     pub(crate) fn take_up_to(&mut self, cursor: &str) -> Result<Vec<Seq>, Problem> {
-        let last = self.outstanding.iter().rposition(|delivery| delivery.cursor == cursor);
+        let parsed = EventCursor::parse(cursor);
+        let last = self.outstanding.iter().rposition(|delivery| Some(delivery.cursor) == parsed);
         let count = last.ok_or_else(|| unknown(cursor))? + 1;
         Ok(self.outstanding.drain(..count).map(|delivery| Seq(delivery.ack)).collect())
     }
@@ -245,10 +308,10 @@ fn unknown(id: &str) -> Problem {
     )
 }
 
-pub(crate) struct Message<'a> {
-    /// The encoded event, or only its data member for [`Encoding::Data`].
-    pub(super) json: EventJson<'a>,
-    pub(crate) cursor: &'a dyn std::fmt::Display,
+/// What a delivery has besides its event.
+#[derive(Clone, Copy)]
+pub(crate) struct Message {
+    pub(crate) cursor: EventCursor,
     /// The queue position. `None` for a topic.
     pub(crate) position: Option<u64>,
     pub(crate) attempt: u32,

@@ -19,8 +19,9 @@ use serde_json::json;
 use super::op::{AckTarget, Control, Encoding, Subscribe, bad_request};
 use super::pipeline::{Pending, Pipeline, SubscribeStep, Ticket};
 use super::subscription::{Kind, Message, Subscription};
-use super::write::{EventJson, error, message, notice, send};
-use crate::codec::Codec;
+use super::write::{EventCursor, EventJson, error, message, notice, send};
+use crate::codec::{COPIED_BYTES_MAX, Codec, is_unshared};
+use crate::event::JsonFormat;
 use crate::http::problem::Problem;
 use crate::limits::{ACK_WAIT, CREDIT_MAX, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_UNCHARGED};
 use crate::source::{Leased, Source};
@@ -341,23 +342,27 @@ impl Subscriptions {
         let Some(entry) = find(&mut self.entries, delivery.consumer) else { return };
         // An auto-ack delivery with a token is leased until it has been written.
         let is_provisional = !entry.requires_acks() && delivery.token.is_some();
-        let encoded = match entry.encoding {
-            Encoding::Structured => entry.codec.split_json(self.codec.delivery(delivery)),
-            Encoding::Data => entry.codec.data_member(self.codec.delivery(delivery)),
+        let message = Message {
+            cursor: EventCursor::Leased(delivery.origin.id, delivery.origin.seq),
+            position: Some(seq.0),
+            attempt: delivery.attempt,
+            is_provisional,
+        };
+        let is_confirmed = pipeline.is_written(entry.confirmation);
+        let was_full = entry.is_buffer_full();
+        let content = self.codec.delivery(delivery);
+        let is_small = delivery.frame.as_bytes().len() <= COPIED_BYTES_MAX;
+        let delivered = if is_small && entry.takes_unshared(is_confirmed) {
+            entry.deliver_unshared(message, content, JsonFormat::for_delivery(None), out)
+        } else {
+            let encoded = match entry.encoding {
+                Encoding::Structured => entry.codec.split_json(content),
+                Encoding::Data => entry.codec.data_member(content),
+            };
+            encoded.map(|json| entry.deliver(message, json.into(), is_confirmed, out))
         };
         let lease = || Lease::Positions(delivery.consumer, vec![seq]);
-        if let Ok(json) = encoded {
-            let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
-            let message = Message {
-                json: json.into(),
-                cursor: &cursor,
-                position: Some(seq.0),
-                attempt: delivery.attempt,
-                is_provisional,
-            };
-            let is_confirmed = pipeline.is_written(entry.confirmation);
-            let was_full = entry.is_buffer_full();
-            entry.deliver(message, is_confirmed, out);
+        if delivered.is_ok() {
             if entry.is_buffer_full() && !was_full {
                 update_credit(entry, pipeline, out);
             }
@@ -388,22 +393,22 @@ impl Subscriptions {
         match item {
             FeedItem::Event(event) if !entry.filters.matches_message(codec, codec.feed_event(event)) => {}
             FeedItem::Event(event) => {
-                if let Some(json) = EventJson::shared(event, entry.encoding, codec) {
-                    codec.counters.delivered.add(1);
-                    entry.sent = Some(event.cursor);
-                    entry.deliver(
-                        Message {
-                            json,
-                            cursor: &event.cursor,
-                            position: None,
-                            attempt: 1,
-                            is_provisional: false,
-                        },
-                        is_confirmed,
-                        out,
-                    );
+                let cursor = EventCursor::Topic(event.cursor);
+                let message = Message { cursor, position: None, attempt: 1, is_provisional: false };
+                let content = self.codec.feed_event(event);
+                let counters = &self.codec.counters;
+                let delivered = if is_unshared(event) && entry.takes_unshared(is_confirmed) {
+                    counters.ws_encoded.add(1);
+                    entry.deliver_unshared(message, content, JsonFormat::for_feed(event), out).ok()
                 } else {
-                    codec.counters.undeliverable.add(1);
+                    let encoded = EventJson::shared(event, entry.encoding, codec);
+                    encoded.map(|json| entry.deliver(message, json, is_confirmed, out))
+                };
+                if delivered.is_some() {
+                    counters.delivered.add(1);
+                    entry.sent = Some(event.cursor);
+                } else {
+                    counters.undeliverable.add(1);
                 }
             }
             // The response to `subscribe` has already reported this loss.

@@ -3,9 +3,10 @@
 //! The closing notice `draining` has `reconnectInMs`. Outstanding responses still follow it, unless the close code
 //! is 1012.
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::internal::{put_decimal, put_json_string};
 use framegate_adaptor_api::{Outbound, Warnings};
-use framegate_broker::SharedEvent;
+use framegate_broker::{Cursor, SharedEvent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -114,10 +115,42 @@ impl AckId {
     }
 }
 
+/// The `cursor` of an `event` message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EventCursor {
+    Topic(Cursor),
+    /// The id of a queue or topic, and the message's number in it.
+    Leased(u32, u64),
+}
+
+impl EventCursor {
+    /// Accepts only the text that [`Self::write`] produces.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let cursor = match text.split_once('-') {
+            Some((id, seq)) => Self::Leased(id.parse().ok()?, seq.parse().ok()?),
+            None => Self::Topic(text.parse().ok()?),
+        };
+        let mut written = BytesMut::new();
+        cursor.write(&mut written);
+        (written == text).then_some(cursor)
+    }
+
+    fn write(self, out: &mut BytesMut) {
+        match self {
+            Self::Topic(cursor) => out.extend_from_slice(cursor.text().as_bytes()),
+            Self::Leased(id, seq) => {
+                put_decimal(out, id.into());
+                out.extend_from_slice(b"-");
+                put_decimal(out, seq);
+            }
+        }
+    }
+}
+
 /// The members of an `event` message that precede the event.
 pub(super) struct EventHeader<'a> {
     pub(super) sub: &'a str,
-    pub(super) cursor: &'a dyn std::fmt::Display,
+    pub(super) cursor: EventCursor,
     pub(super) seq: u64,
     pub(super) ack: Option<AckId>,
     pub(super) attempt: u32,
@@ -127,21 +160,24 @@ pub(super) struct EventHeader<'a> {
 impl EventHeader<'_> {
     /// Leaves the object open, so that the shared encoding of the event can follow without a copy.
     pub(super) fn write(&self, out: &mut BytesMut) {
-        use std::fmt::Write as _;
-
         let Self { sub, cursor, seq, ack, attempt, is_replayed } = self;
-        // Writing to memory cannot fail.
         out.extend_from_slice(br#"{"op":"event","sub":"#);
-        let _ = serde_json::to_writer(out.writer(), sub);
-        let _ = write!(out, r#","cursor":"{cursor}","seq":"#);
-        let _ = serde_json::to_writer(out.writer(), seq);
-        let _ = match ack {
-            None => Ok(()),
-            Some(AckId { number, generation: 0 }) => write!(out, r#","ackId":"a{number}""#),
-            Some(AckId { number, generation }) => write!(out, r#","ackId":"a{number}.{generation}""#),
-        };
+        put_json_string(out, sub);
+        out.extend_from_slice(br#","cursor":""#);
+        cursor.write(out);
+        out.extend_from_slice(br#"","seq":"#);
+        put_decimal(out, *seq);
+        if let Some(AckId { number, generation }) = *ack {
+            out.extend_from_slice(br#","ackId":"a"#);
+            put_decimal(out, number);
+            if generation > 0 {
+                out.extend_from_slice(b".");
+                put_decimal(out, generation.into());
+            }
+            out.extend_from_slice(b"\"");
+        }
         out.extend_from_slice(br#","attempt":"#);
-        let _ = serde_json::to_writer(out.writer(), attempt);
+        put_decimal(out, (*attempt).into());
         if *is_replayed {
             out.extend_from_slice(br#","replayed":true"#);
         }

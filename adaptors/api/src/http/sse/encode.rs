@@ -1,6 +1,6 @@
 //! Encoding of Server-Sent Events.
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 
 /// Characters at which some clients, such as Python's httpx, also split lines, with their JSON escapes.
 const UNICODE_LINE_BREAKS: [(&str, &str); 3] =
@@ -76,12 +76,37 @@ impl<'a> Event<'a> {
         std::iter::once(head.into()).chain(data).chain([Bytes::from_static(b"\n\n")])
     }
 
+    /// Like [`Self::put`], for data that `put_data` appends. If that fails, `out` is left as it was.
+    ///
+    /// # Errors
+    /// Returns the error of `put_data`.
+    pub fn put_with<E>(
+        self,
+        out: &mut BytesMut,
+        put_data: impl FnOnce(&mut BytesMut) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let start = out.len();
+        self.put_head(out);
+        let data_start = out.len();
+        put_data(out).inspect_err(|_| out.truncate(start))?;
+        if !is_one_line(&out[data_start..]) {
+            let data = out[data_start..].to_vec();
+            out.truncate(data_start);
+            self::put_data(out, &data, self.is_json);
+        }
+        out.extend_from_slice(b"\n\n");
+        Ok(())
+    }
+
     fn put_head(self, out: &mut impl BufMut) {
         for (field, value) in [("id: ", self.id), ("event: ", self.name)] {
             let Some(value) = value else { continue };
             out.put_slice(field.as_bytes());
-            for piece in value.as_bytes().split(|byte| matches!(byte, b'\r' | b'\n' | 0)) {
-                out.put_slice(piece);
+            if is_one_line(value.as_bytes()) {
+                out.put_slice(value.as_bytes());
+            } else {
+                let pieces = value.as_bytes().split(|byte| matches!(byte, b'\r' | b'\n' | 0));
+                pieces.for_each(|piece| out.put_slice(piece));
             }
             out.put_u8(b'\n');
         }
@@ -89,7 +114,16 @@ impl<'a> Event<'a> {
     }
 }
 
+/// Returns whether `text` is ASCII without control characters, in which no client can see a line break.
+fn is_one_line(text: &[u8]) -> bool {
+    // Without an early exit, the compiler checks many bytes at once.
+    text.iter().fold(0, |found, byte| found | u8::from(byte.cast_signed() < 0x20)) == 0
+}
+
 fn put_data(out: &mut impl BufMut, data: &[u8], is_json: bool) {
+    if is_one_line(data) {
+        return out.put_slice(data);
+    }
     let mut start = 0;
     if is_json && !data.is_ascii() {
         for at in (0..data.len()).filter(|at| matches!(data[*at], 0xC2 | 0xE2)) {

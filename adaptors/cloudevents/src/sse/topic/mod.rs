@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use framegate_broker::{
-    Connection, Cursor, FeedEvent, FeedItem, Outbox, PresenceWatcher, Principal, SlowConsumerPolicy,
+    Connection, Cursor, FeedItem, Outbox, PresenceWatcher, Principal, SharedEvent, SlowConsumerPolicy,
     Subscription,
 };
 use serde_json::json;
@@ -14,7 +14,7 @@ use serde_json::json;
 use super::body::{EventSource, Step};
 use super::encode::{Format, Output, control, topic_comment};
 use super::ending::Ending;
-use crate::codec::Codec;
+use crate::codec::{Codec, is_unshared};
 use crate::event::{DataChunks, JsonFormat};
 use crate::limits::STREAM_ITEMS_MAX;
 
@@ -155,6 +155,13 @@ impl<F: Feed> TopicSource<F> {
         let count = items.len() as u64;
         let mut step = Step::Continue;
         let mut skipped = 0;
+        if count > 1 {
+            let size = |item: &FeedItem| match item {
+                FeedItem::Event(event) if is_unshared(event) => event.frame.as_bytes().len() + 256,
+                _ => 0,
+            };
+            output.reserve(items.iter().map(size).sum());
+        }
         for item in items.drain(..) {
             let (cursor, bytes) = match item {
                 FeedItem::Event(event) => (event.cursor, self.encode_event(&event, output)),
@@ -171,7 +178,7 @@ impl<F: Feed> TopicSource<F> {
             self.sent = cursor;
             if count == 1 && !bytes.is_empty() {
                 step = Step::Write(bytes);
-            } else {
+            } else if !bytes.is_empty() {
                 output.push(bytes);
             }
         }
@@ -180,9 +187,13 @@ impl<F: Feed> TopicSource<F> {
         step
     }
 
-    /// Returns `None` if the event is undeliverable, and no bytes for a large one, which it appends itself.
-    fn encode_event(&self, event: &FeedEvent, output: &mut Output) -> Option<Bytes> {
+    /// Returns `None` if the event is undeliverable, and no bytes if it has appended the event itself.
+    fn encode_event(&self, event: &SharedEvent, output: &mut Output) -> Option<Bytes> {
         let Self { format, codec, .. } = self;
+        if !format.is_bare && is_unshared(event) {
+            codec.counters.sse_encoded.add(1);
+            return format.push_unshared(output, event, codec).ok().map(|()| Bytes::new());
+        }
         if !DataChunks::applies_to(&event.frame) {
             return Some(format.shared(event, codec)).filter(|bytes| !bytes.is_empty());
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::http::Clocks;
 use framegate_adaptor_api::internal::LastEventsDeadline;
-use framegate_broker::{Envelope, Name, Offset, Origin, TopicId};
+use framegate_broker::{Envelope, FeedEvent, Name, Offset, Origin, TopicId};
 use framegate_frame::{Frame as Message, FrameKind, Limits};
 use http_body::Body as _;
 use tokio::sync::{mpsc, watch};

@@ -42,8 +42,7 @@ impl Simulation {
                 })?;
             }
             needs_pass |= subscription.is_replaying();
-            if subscription.is_replaying() {
-            }
+            if subscription.is_replaying() {}
         }
         if self.rig.wait_for_read() {
             self.model.read_ms = self.rig.now.mono_ms;
