@@ -4,12 +4,12 @@
 //! see different values.
 
 use std::borrow::Cow;
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use framegate_adaptor_api::internal::{read_array, strip_byte_order_mark};
+use framegate_adaptor_api::internal::{JsonScanner, read_array, strip_byte_order_mark};
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
 use framegate_adaptor_api::payload::MediaClass;
 use framegate_frame::names::DATACONTENTTYPE;
@@ -39,20 +39,46 @@ pub(crate) fn read_event_as(text: &Bytes, form: Form) -> Result<Event, EventErro
 
 /// Parses a possibly empty batch. An invalid event fails only its own element, with pointers that start with
 /// its index.
-pub(crate) fn read_batch(text: &Bytes, events_max: usize) -> Result<Vec<Element<'_>>, BatchError> {
+pub(crate) fn read_batch<'t>(text: &'t Bytes, events_max: usize) -> Result<Vec<Element<'t>>, BatchError> {
     let json = strip_byte_order_mark(text);
+    let mut prefix = String::new();
+    let mut read = |index: usize, element: &'t [u8], members: Option<Members<'t>>| {
+        write_pointer(&mut prefix, index);
+        let members = members.map_or_else(|| parse_members(element, &prefix), Ok);
+        (element, members.and_then(|members| from_members(text, members, Form::CompleteOrShort, &prefix)))
+    };
+    let mut events = Vec::new();
+    let scanned = scan(json, |scanner| {
+        scanner.array(|scanner| {
+            let (element, members) = Members::scan(scanner).filter(|_| events.len() < events_max)?;
+            events.push(read(events.len(), element.as_bytes(), Some(members)));
+            Some(())
+        })
+    });
+    if scanned.is_some() {
+        return Ok(events);
+    }
+    // Reading the elements separately shows whether the fault is that of one or of the batch.
+    drop(events);
     let (elements, count) =
         read_array(json, events_max).map_err(|error| parse_error(&error, json, "", &ARRAY))?;
     if count > events_max {
         return Err(BatchError::TooMany { events: count, max: events_max });
     }
-    let read = |(index, element): (usize, &&RawValue)| {
-        let prefix = format!("/{index}");
-        let members = parse_members(element.get().as_bytes(), &prefix)?;
-        from_members(text, members, Form::CompleteOrShort, &prefix)
-    };
-    let texts = elements.iter().map(|&element| element.get().as_bytes());
-    Ok(texts.zip(elements.iter().enumerate().map(read)).collect())
+    Ok(elements.into_iter().enumerate().map(|(index, raw)| read(index, raw.get().as_bytes(), None)).collect())
+}
+
+/// Replaces `pointer` with the JSON Pointer of a batch's element.
+pub(crate) fn write_pointer(pointer: &mut String, index: usize) {
+    pointer.clear();
+    // Writing to memory cannot fail.
+    let _ = write!(pointer, "/{index}");
+}
+
+/// Reads a whole text with `read`. It is faster than serde, which is left to describe invalid input.
+fn scan<'a, T>(text: &'a [u8], read: impl FnOnce(&mut JsonScanner<'a>) -> Option<T>) -> Option<T> {
+    let mut scanner = JsonScanner::new(str::from_utf8(text).ok()?);
+    read(&mut scanner).filter(|_| scanner.end().is_some())
 }
 
 /// The text of an element of a batch, and its event.
@@ -82,6 +108,9 @@ const ARRAY: JsonType = JsonType {
 };
 
 fn parse_members<'a>(text: &'a [u8], pointer: &str) -> Result<Members<'a>, EventError> {
+    if let Some((_, members)) = scan(text, Members::scan) {
+        return Ok(members);
+    }
     serde_json::from_slice(text).map_err(|error| parse_error(&error, text, pointer, &OBJECT))
 }
 
@@ -97,7 +126,7 @@ fn parse_error(error: &serde_json::Error, text: &[u8], pointer: &str, expected: 
 }
 
 /// The members of a JSON object in order, with unparsed values.
-struct Members<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+struct Members<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 /// A JSON string, which is borrowed unless it contains escapes.
 #[derive(Deserialize)]
@@ -121,7 +150,7 @@ impl<'de> Deserialize<'de> for Members<'de> {
                     if members.len() == MEMBERS_MAX {
                         return Err(serde::de::Error::custom("too many members"));
                     }
-                    members.push((name, value));
+                    members.push((name, value.get()));
                 }
                 Ok(Members(members))
             }
@@ -131,7 +160,17 @@ impl<'de> Deserialize<'de> for Members<'de> {
     }
 }
 
-impl Members<'_> {
+impl<'a> Members<'a> {
+    /// Reads an object, and also returns its text.
+    fn scan(scanner: &mut JsonScanner<'a>) -> Option<(&'a str, Self)> {
+        let mut members = Vec::with_capacity(12);
+        let text = scanner.object(|scanner, name| {
+            members.push((name, scanner.value()?.text));
+            (members.len() <= MEMBERS_MAX).then_some(())
+        })?;
+        Some((text, Self(members)))
+    }
+
     fn duplicates(&self) -> Vec<&str> {
         let is_repeated = |at: usize| self.0[..at].iter().any(|(earlier, _)| *earlier == self.0[at].0);
         if self.0.len() <= PAIRWISE_MEMBERS_MAX && !(0..self.0.len()).any(is_repeated) {
@@ -157,9 +196,9 @@ fn from_members(text: &Bytes, members: Members<'_>, form: Form, prefix: &str) ->
     let mut base64 = None;
     for (name, value) in members.0 {
         match &*name {
-            "data" => data = Some(value.get()),
-            "data_base64" => base64 = Some(value.get()),
-            _ => match read_scalar(&name, value.get()) {
+            "data" => data = Some(value),
+            "data_base64" => base64 = Some(value),
+            _ => match read_scalar(&name, value) {
                 Ok(Some((value, scalar))) => attributes.push(&name, &value, scalar),
                 Ok(None) => {}
                 Err(detail) => violations.add(location(&name), detail),
@@ -201,6 +240,7 @@ fn from_members(text: &Bytes, members: Members<'_>, form: Form, prefix: &str) ->
 fn read_scalar<'a>(name: &str, value: &'a str) -> Result<Option<(Cow<'a, str>, Scalar)>, &'static str> {
     let is_context_attribute = framegate_frame::names::CONTEXT.contains(&name);
     match value.bytes().next() {
+        Some(b'"') if !value.contains('\\') => Ok(Some((value[1..value.len() - 1].into(), Scalar::Text))),
         Some(b'"') => serde_json::from_str(value)
             .map(|Text(text)| Some((text, Scalar::Text)))
             .map_err(|_| "has a lone surrogate or an illegal escape"),

@@ -23,7 +23,7 @@ pub(crate) use chunks::DataChunks;
 pub(crate) use error::{EventError, Location, Violation, Violations};
 pub(crate) use frame::{EVENT_LIMITS, to_frame};
 pub(crate) use hints::Hints;
-pub(crate) use json_read::{BatchError, read_batch, read_event, read_event_as};
+pub(crate) use json_read::{BatchError, read_batch, read_event, read_event_as, write_pointer};
 pub(crate) use json_write::{BareData, DataFormat, JsonFormat, Receipt, join_batch, media_type};
 pub(crate) use model::{Data, Event, Form, Scalar};
 pub(crate) use rules::check_value;

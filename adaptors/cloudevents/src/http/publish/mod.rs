@@ -34,7 +34,7 @@ use super::query::Query;
 use crate::codec::Codec;
 use crate::event::{
     AttributeList, BatchError, Event, EventError, Form, Location, Scalar, check_value, read_batch,
-    read_event_as,
+    read_event_as, write_pointer,
 };
 use crate::settings::Settings;
 
@@ -177,13 +177,15 @@ pub(crate) fn read(context: &PublishContext<'_>, mode: Mode, body: Bytes) -> Res
                 BatchError::Text(error) => error.into(),
                 BatchError::TooMany { .. } => Problem::new(413, "too_large", error.to_string()),
             })?;
-            let check = |index: usize, event: Result<Event, EventError>| {
+            let mut prefix = String::new();
+            let mut check = |index: usize, event: Result<Event, EventError>| {
                 let event = event?;
                 let bytes = event.data.bytes().len();
                 if bytes > context.settings.event_bytes_max {
                     return Err(too_large(bytes, context.settings.event_bytes_max));
                 }
-                prepare(context, event, &format!("/{index}"))
+                write_pointer(&mut prefix, index);
+                prepare(context, event, &prefix)
             };
             let checked = events.into_iter().enumerate().map(|(index, (json, event))| {
                 let culprit = || Culprit::read(index, json, context.target, context.fallback);
