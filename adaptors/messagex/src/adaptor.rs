@@ -276,15 +276,15 @@ impl FrameAdaptor for Messagex {
         let private = private_text(message.frame);
         let outgoing = Outgoing::read(message, &private, *is_converted);
         let mut object = Object::resume(out);
-        object.field("messageId", &outgoing.message_id());
+        object.text("messageId", &outgoing.message_id);
         // A dead-letter queue is reached through the default exchange, but an SDK expects the publisher's key.
         let envelope = message.envelope;
         let original = Death::first(&envelope.deaths)
             .filter(|_| *dialect == Dialect::Sdk && envelope.exchange.is_empty());
         let original_key = original.and_then(|death| death.keys.first());
-        object.field("exchangeName", original.map_or(&envelope.exchange, |death| &death.exchange).as_str());
-        object.field("routingKey", original_key.map_or(envelope.key(), |key| key.as_str()));
-        let shared = outgoing.put_body(object.name("body"));
+        object.text("exchangeName", original.map_or(&envelope.exchange, |death| &death.exchange).as_str());
+        object.text("routingKey", original_key.map_or(envelope.key(), |key| key.as_str()));
+        let shared = outgoing.put_body(object.plain_name("body"));
         tail.clear();
         if let Some(encoding) = outgoing.encoding() {
             Object::resume(tail).field("encoding", encoding);

@@ -1,8 +1,7 @@
 //! Chooses how a body is represented in JSON: as a string, a JSON value or base64.
 
+use framegate_adaptor_api::internal::JsonText;
 use framegate_adaptor_api::payload::{MediaClass, essence};
-
-use crate::json;
 
 /// The only value of the `encoding` field.
 pub(crate) const BASE64: &str = "base64";
@@ -42,27 +41,43 @@ impl Form {
             Self::Base64 => false,
         }
     }
+}
 
+/// A body that has been checked for its form.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Body<'a> {
+    Text(&'a str),
+    Json(JsonText<'a>),
+    Base64(&'a [u8]),
+}
+
+impl<'a> Body<'a> {
     /// Selects JSON if the data is labelled so and valid, otherwise text if it is UTF-8, otherwise base64.
-    pub(crate) fn detect(content_type: Option<&str>, data: &[u8]) -> Self {
+    pub(crate) fn detect(content_type: Option<&str>, data: &'a [u8]) -> Self {
         if content_type.is_some_and(is_binary) {
-            return Self::Base64;
+            return Self::Base64(data);
         }
-        match std::str::from_utf8(data) {
-            Ok(text) if content_type.is_some_and(is_json) && json::is_valid(text) => Self::Json,
-            Ok(_) => Self::Text,
-            Err(_) => Self::Base64,
-        }
+        let Ok(text) = str::from_utf8(data) else { return Self::Base64(data) };
+        let json = content_type.filter(|text| is_json(text)).and_then(|_| JsonText::parse(text));
+        json.map_or(Self::Text(text), Self::Json)
     }
 
-    /// Returns `self` if it can represent the data, and the detected form otherwise.
-    pub(crate) fn or_detect(self, content_type: Option<&str>, data: &[u8]) -> Self {
-        let fits = match self {
-            Self::Base64 => true,
-            Self::Text => std::str::from_utf8(data).is_ok(),
-            Self::Json => std::str::from_utf8(data).is_ok_and(json::is_valid),
+    /// Selects `form` if it can represent the data, and detects one otherwise.
+    pub(crate) fn prefer(form: Form, content_type: Option<&str>, data: &'a [u8]) -> Self {
+        let body = match form {
+            Form::Base64 => Some(Self::Base64(data)),
+            Form::Text => str::from_utf8(data).ok().map(Self::Text),
+            Form::Json => JsonText::from_bytes(data).map(Self::Json),
         };
-        if fits { self } else { Self::detect(content_type, data) }
+        body.unwrap_or_else(|| Self::detect(content_type, data))
+    }
+
+    pub(crate) fn form(self) -> Form {
+        match self {
+            Self::Text(_) => Form::Text,
+            Self::Json(_) => Form::Json,
+            Self::Base64(_) => Form::Base64,
+        }
     }
 }
 
@@ -105,14 +120,14 @@ mod tests {
             (None, b"", Form::Text),
             (Some("application/msgpack"), b"A", Form::Base64),
         ] {
-            assert_eq!(Form::detect(content_type, data), form, "{content_type:?}");
+            assert_eq!(Body::detect(content_type, data).form(), form, "{content_type:?}");
         }
     }
 
     #[test]
     fn stored_form_is_ignored_if_it_cannot_represent_the_data() {
-        assert_eq!(Form::Json.or_detect(None, b"{"), Form::Text);
-        assert_eq!(Form::Text.or_detect(None, b"\xff"), Form::Base64);
-        assert_eq!(Form::Base64.or_detect(Some("text/plain"), b"a"), Form::Base64);
+        assert_eq!(Body::prefer(Form::Json, None, b"{").form(), Form::Text);
+        assert_eq!(Body::prefer(Form::Text, None, b"\xff").form(), Form::Base64);
+        assert_eq!(Body::prefer(Form::Base64, Some("text/plain"), b"a").form(), Form::Base64);
     }
 }

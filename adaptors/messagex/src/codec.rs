@@ -98,6 +98,11 @@ pub(crate) fn begin_success(request_id: &str, out: &mut Output<'_>) -> Packet {
 pub(crate) fn put_success(request_id: &str, out: &mut Output<'_>, payload: &impl Serialize) {
     let packet = begin_success(request_id, out);
     json::put(out.buffer(), payload);
+    end_success(packet, request_id, out);
+}
+
+/// Completes a response after its payload, or replaces it with `INTERNAL_ERROR` if that is too large.
+pub(crate) fn end_success(packet: Packet, request_id: &str, out: &mut Output<'_>) {
     out.put(b"}");
     if packet.end(out).is_err() {
         let failure = Failure::new(Code::InternalError, "The response does not fit a frame");
@@ -122,7 +127,7 @@ pub(crate) fn begin_event(event: &str, out: &mut Output<'_>) -> Packet {
     let packet = Packet::begin(out);
     let buffer = out.buffer();
     buffer.put_slice(b"{\"version\":1,\"type\":\"EVENT\",\"event\":");
-    json::put(buffer, event);
+    json::put_text(buffer, event);
     buffer.put_slice(b",\"payload\":");
     packet
 }
@@ -143,7 +148,7 @@ fn put_response_head(request_id: Option<&str>, success: bool, out: &mut Output<'
     buffer.put_slice(b"{\"version\":1,\"type\":\"RESPONSE\",\"requestId\":");
     buffer.put_slice(request_id.unwrap_or("null").as_bytes());
     buffer.put_slice(b",\"success\":");
-    json::put(buffer, &success);
+    buffer.put_slice(if success { b"true" } else { b"false" });
     if let Some(warnings) = warnings {
         buffer.put_slice(b",\"warnings\":");
         json::put(buffer, warnings.as_slice());

@@ -48,6 +48,17 @@ pub(crate) struct Conversion<'p> {
     pub(crate) accept: Accept,
 }
 
+impl Conversion<'_> {
+    /// Names the encoding of a topic's event that subscribers with this conversion share.
+    pub(crate) fn cache_key(&self) -> &'static str {
+        match (self.converter.wants_json(self.accept), self.accept) {
+            (false, _) => "messagex/original",
+            (true, Accept::Default) => "messagex/default",
+            (true, _) => "messagex/json",
+        }
+    }
+}
+
 /// Writes a delivery into the packet that `begin` starts. Fails as [`put_message`] does.
 pub(crate) fn put_delivery(
     delivery: &Delivery,
@@ -115,6 +126,25 @@ pub(crate) fn put_message(
     }
 }
 
+/// Appends the members that [`put_message`] tries first, for several receivers to share.
+pub(crate) fn put_members(
+    message: Egress<'_>,
+    conversion: &Conversion<'_>,
+    format: &mut DeliveryFormat,
+    members: &mut BytesMut,
+) -> Result<(), TooLarge> {
+    let frame = convert(message.frame, conversion.converter, conversion.accept);
+    format.with_deaths = true;
+    format.is_converted = matches!(frame, Cow::Owned(_));
+    format.tail = take_buffer();
+    let body = conversion.adaptor.encode(Egress { frame: &frame, ..message }, format, members);
+    let tail = std::mem::take(&mut format.tail);
+    members.extend_from_slice(&body.map_err(|_| TooLarge)?);
+    members.extend_from_slice(&tail);
+    recycle_buffer(tail);
+    if members.len() > PAYLOAD_BYTES_MAX { Err(TooLarge) } else { Ok(()) }
+}
+
 /// Applies the consumer's preference. The server's default does not override a MessageX publisher's form.
 pub(crate) fn convert<'f>(frame: &'f Frame, converter: &Converter, accept: Accept) -> Cow<'f, Frame> {
     if accept == Accept::Default && frame.private().is_some_and(|(adaptor, _)| adaptor == ADAPTOR) {
@@ -125,11 +155,11 @@ pub(crate) fn convert<'f>(frame: &'f Frame, converter: &Converter, accept: Accep
 
 fn put_head(buffer: &mut BytesMut, context: &DeliveryContext<'_>) {
     let mut object = Object::begin(buffer);
-    object.field("queueName", context.queue);
+    object.text("queueName", context.queue);
     let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
-    object.field("deliveryTag", context.tag.hyphenated().encode_lower(&mut text));
+    object.text("deliveryTag", context.tag.hyphenated().encode_lower(&mut text));
     if let Some(tag) = context.consumer_tag {
-        object.field("consumerTag", tag);
+        object.text("consumerTag", tag);
     }
 }
 
@@ -139,7 +169,7 @@ fn put_tail(tail: &mut BytesMut, delivery: &Delivery, dialect: Dialect) {
     tail.put_slice(b",\"deliveryCount\":");
     json::put(tail, &delivery.attempt);
     tail.put_slice(b",\"timestamp\":");
-    json::put(tail, &delivery.envelope.time_ms);
+    json::put_decimal(tail, delivery.envelope.time_ms);
     if dialect == Dialect::Sdk
         && let Ok(ms) = i64::try_from(delivery.envelope.time_ms)
         && let Ok(time) = jiff::Timestamp::from_millisecond(ms)

@@ -8,10 +8,13 @@
 
 use std::borrow::Cow;
 
+use framegate_adaptor_api::internal::JsonScanner;
+
 use crate::commands::{self, COMMANDS, Command};
 use crate::errors::{Code, Failure, truncated, unknown_reason};
 use crate::json::{self, JsonType};
 use crate::limits::REQUEST_ID_BYTES_MAX;
+use crate::schema::Members;
 
 const VERSION: i64 = 1;
 const MEMBERS: [&str; 5] = ["version", "type", "requestId", "command", "payload"];
@@ -27,6 +30,8 @@ pub(crate) struct Envelope<'a> {
     pub(crate) name: Cow<'a, str>,
     /// A JSON object.
     pub(crate) payload: &'a str,
+    /// The members of `payload`, if they were found on the way and all belong to the command's schema.
+    pub(crate) members: Option<Members<'a>>,
 }
 
 /// An invalid envelope, with its request id if that is readable.
@@ -63,7 +68,7 @@ pub(crate) fn parse(payload: &[u8], line: Option<u64>) -> Result<Envelope<'_>, I
     match fields.check(request_id.is_some()) {
         Ok((command, name, payload)) => {
             let request_id = request_id.unwrap_or_default();
-            Ok(Envelope { request_id, command, name, payload })
+            Ok(Envelope { request_id, command, name, payload, members: fields.members })
         }
         Err(failure) => Err(InvalidEnvelope { request_id, failure }),
     }
@@ -84,6 +89,9 @@ struct Fields<'a> {
     request_id: Option<&'a str>,
     command: Option<&'a str>,
     payload: Option<&'a str>,
+    /// The entry for `command`, if that is known.
+    entry: Option<(&'static Command, Cow<'a, str>)>,
+    members: Option<Members<'a>>,
     /// The first member that is unknown or repeated.
     surplus: Option<Cow<'a, str>>,
 }
@@ -91,27 +99,44 @@ struct Fields<'a> {
 impl<'a> Fields<'a> {
     fn read(text: &'a str) -> Result<Self, serde_json::Error> {
         let mut fields = Self::default();
-        json::members(text, |name, value| {
-            let field = match &*name {
-                "version" => &mut fields.version,
-                "type" => &mut fields.kind,
-                "requestId" => &mut fields.request_id,
-                "command" => &mut fields.command,
-                "payload" => &mut fields.payload,
-                _ => {
-                    fields.surplus.get_or_insert(name);
-                    return;
-                }
-            };
-            if field.replace(value).is_some() {
-                fields.surplus.get_or_insert(name);
-            }
-        })?;
+        let mut scanner = JsonScanner::new(text);
+        let object = scanner.object(|scanner, name| fields.read_member(scanner, name));
+        object.and_then(|_| scanner.end()).ok_or_else(|| json::object_error(text))?;
         Ok(fields)
     }
 
+    fn read_member(&mut self, scanner: &mut JsonScanner<'a>, name: Cow<'a, str>) -> Option<()> {
+        // Clients name the command before its payload, which then needs no second pass.
+        let schema = self.entry.as_ref().filter(|_| name == "payload").map(|(command, _)| command.fields);
+        let value = match schema.and_then(|schema| Members::scan(schema, scanner)) {
+            Some((payload, members)) => {
+                self.members = Some(members);
+                payload
+            }
+            None => scanner.value()?.text,
+        };
+        let field = match &*name {
+            "version" => &mut self.version,
+            "type" => &mut self.kind,
+            "requestId" => &mut self.request_id,
+            "command" => {
+                self.entry = json::text(value).and_then(|name| Some((commands::find(&name)?, name)));
+                &mut self.command
+            }
+            "payload" => &mut self.payload,
+            _ => {
+                self.surplus.get_or_insert(name);
+                return Some(());
+            }
+        };
+        if field.replace(value).is_some() {
+            self.surplus.get_or_insert(name);
+        }
+        Some(())
+    }
+
     fn check(
-        &self,
+        &mut self,
         has_valid_request_id: bool,
     ) -> Result<(&'static Command, Cow<'a, str>, &'a str), Failure> {
         let invalid = |message: &str| Failure::new(Code::InvalidMessage, message);
@@ -126,10 +151,10 @@ impl<'a> Fields<'a> {
         if !has_valid_request_id {
             return Err(invalid("Field 'requestId' must be a number, or a string of 1 to 255 bytes"));
         }
-        let Some(name) = self.command.and_then(json::text) else {
-            return Err(invalid("Field 'command' must be a string"));
-        };
-        let Some(command) = commands::find(&name) else {
+        let Some((command, name)) = self.entry.take() else {
+            let Some(name) = self.command.and_then(json::text) else {
+                return Err(invalid("Field 'command' must be a string"));
+            };
             let names = COMMANDS.iter().map(|command| command.name);
             let message = format!("Command '{}' {}", truncated(&name), unknown_reason(&name, names));
             return Err(Failure::new(Code::UnknownCommand, message));

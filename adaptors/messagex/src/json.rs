@@ -4,9 +4,13 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::{BufMut as _, BytesMut};
+use framegate_adaptor_api::internal::{JsonScanner, JsonText};
+pub(crate) use framegate_adaptor_api::internal::{
+    compact_json as compact, put_decimal, put_json_string as put_text,
+};
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
 use serde::Serialize;
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +36,7 @@ pub(crate) fn type_of(raw: &str) -> JsonType {
 }
 
 pub(crate) fn is_valid(text: &str) -> bool {
-    serde_json::from_str::<&RawValue>(text).is_ok()
+    JsonText::parse(text).is_some()
 }
 
 /// Calls `visit` with the name and trimmed raw value of each member, in order.
@@ -43,60 +47,39 @@ pub(crate) fn members<'a>(
     text: &'a str,
     mut visit: impl FnMut(Cow<'a, str>, &'a str),
 ) -> Result<(), serde_json::Error> {
-    struct Members<F>(F);
+    let mut scanner = JsonScanner::new(text);
+    let object = scanner.object(|scanner, name| scanner.value().map(|value| visit(name, value.text)));
+    object.and_then(|_| scanner.end()).ok_or_else(|| object_error(text))
+}
 
-    impl<'de, F: FnMut(Cow<'de, str>, &'de str)> Visitor<'de> for Members<F> {
+/// Describes why the scanner has refused `text` as an object.
+#[cold]
+pub(crate) fn object_error(text: &str) -> serde_json::Error {
+    struct Members;
+
+    impl<'de> Visitor<'de> for Members {
         type Value = ();
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an object")
         }
 
-        fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {
-            while let Some(MemberName(name)) = map.next_key()? {
-                let value: &'de RawValue = map.next_value()?;
-                (self.0)(name, value.get());
-            }
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+            while map.next_entry::<String, &'de RawValue>()?.is_some() {}
             Ok(())
         }
     }
 
     let mut deserializer = serde_json::Deserializer::from_str(text);
-    deserializer.deserialize_map(Members(&mut visit))?;
-    deserializer.end()
-}
-
-struct MemberName<'a>(Cow<'a, str>);
-
-impl<'de> Deserialize<'de> for MemberName<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct NameVisitor;
-
-        impl<'de> Visitor<'de> for NameVisitor {
-            type Value = MemberName<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a member name")
-            }
-
-            fn visit_borrowed_str<E>(self, name: &'de str) -> Result<Self::Value, E> {
-                Ok(MemberName(Cow::Borrowed(name)))
-            }
-
-            fn visit_str<E>(self, name: &str) -> Result<Self::Value, E> {
-                Ok(MemberName(Cow::Owned(name.to_owned())))
-            }
-        }
-
-        deserializer.deserialize_str(NameVisitor)
-    }
+    let result = deserializer.deserialize_map(Members).and_then(|()| deserializer.end());
+    result.err().unwrap_or_else(|| serde_json::Error::custom("expected an object"))
 }
 
 /// Unquotes a JSON string, borrowing if it has no escapes. Returns `None` for other types and for unpaired
 /// surrogates.
 pub(crate) fn text(raw: &str) -> Option<Cow<'_, str>> {
     let inner = raw.strip_prefix('"')?.strip_suffix('"')?;
-    if inner.contains('\\') {
+    if memchr::memchr(b'\\', inner.as_bytes()).is_some() {
         return serde_json::from_str::<String>(raw).ok().map(Cow::Owned);
     }
     Some(Cow::Borrowed(inner))
@@ -120,45 +103,6 @@ pub(crate) fn integer(raw: &str) -> Option<i64> {
     })
 }
 
-/// Removes the whitespace between the tokens of valid JSON, borrowing if there is none.
-pub(crate) fn compact(raw: &str) -> Cow<'_, str> {
-    let mut scanner = Scanner::default();
-    let Some(first) = raw.bytes().position(|byte| scanner.is_space(byte)) else {
-        return Cow::Borrowed(raw);
-    };
-    // Whitespace and quotes are ASCII, so multi-byte characters are unaffected.
-    let mut scanner = Scanner::default();
-    let (prefix, rest) = raw.split_at(first);
-    let mut compacted = String::with_capacity(raw.len());
-    compacted.push_str(prefix);
-    compacted.extend(rest.chars().filter(|&c| !u8::try_from(c).is_ok_and(|byte| scanner.is_space(byte))));
-    Cow::Owned(compacted)
-}
-
-/// Tracks whether a scan is inside a string.
-#[derive(Default)]
-struct Scanner {
-    in_string: bool,
-    escaped: bool,
-}
-
-impl Scanner {
-    /// Consumes a byte and returns whether it is whitespace between tokens.
-    fn is_space(&mut self, byte: u8) -> bool {
-        if !self.in_string {
-            self.in_string = byte == b'"';
-            return matches!(byte, b' ' | b'\n' | b'\r' | b'\t');
-        }
-        match byte {
-            _ if self.escaped => self.escaped = false,
-            b'\\' => self.escaped = true,
-            b'"' => self.in_string = false,
-            _ => {}
-        }
-        false
-    }
-}
-
 /// Appends `value` as compact JSON.
 pub(crate) fn put(buffer: &mut BytesMut, value: &(impl Serialize + ?Sized)) {
     serde_json::to_writer(buffer.writer(), value).expect("keys are strings and the buffer grows");
@@ -174,7 +118,7 @@ pub(crate) struct Object<'b> {
 
 impl<'b> Object<'b> {
     pub(crate) fn begin(buffer: &'b mut BytesMut) -> Self {
-        buffer.put_u8(b'{');
+        buffer.extend_from_slice(b"{");
         Self { buffer, first: true }
     }
 
@@ -186,15 +130,34 @@ impl<'b> Object<'b> {
     /// Writes a member name and returns the buffer for its value.
     pub(crate) fn name(&mut self, name: &str) -> &mut BytesMut {
         if !std::mem::take(&mut self.first) {
-            self.buffer.put_u8(b',');
+            self.buffer.extend_from_slice(b",");
         }
-        put(self.buffer, name);
-        self.buffer.put_u8(b':');
+        put_text(self.buffer, name);
+        self.buffer.extend_from_slice(b":");
         self.buffer
     }
 
     pub(crate) fn field(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
         put(self.name(name), value);
+    }
+
+    /// Appends a string member whose name needs no escapes. It is faster than [`Self::field`].
+    #[inline(always)]
+    pub(crate) fn text(&mut self, name: &'static str, value: &str) {
+        put_text(self.plain_name(name), value);
+    }
+
+    /// Like [`Self::name`], for a name that needs no escapes.
+    #[inline(always)]
+    pub(crate) fn plain_name(&mut self, name: &'static str) -> &mut BytesMut {
+        if std::mem::take(&mut self.first) {
+            self.buffer.extend_from_slice(b"\"");
+        } else {
+            self.buffer.extend_from_slice(b",\"");
+        }
+        self.buffer.extend_from_slice(name.as_bytes());
+        self.buffer.extend_from_slice(b"\":");
+        self.buffer
     }
 
     /// Appends a member whose value is already JSON.
@@ -203,20 +166,13 @@ impl<'b> Object<'b> {
     }
 
     pub(crate) fn end(self) {
-        self.buffer.put_u8(b'}');
+        self.buffer.extend_from_slice(b"}");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn compact_preserves_whitespace_in_strings() {
-        assert_eq!(compact("{\n \"a b\" : [ 1,\t\"\\\" x\" ]\r}"), "{\"a b\":[1,\"\\\" x\"]}");
-        assert!(matches!(compact("{\"a b\":\"c \\\\\"}"), Cow::Borrowed(_)));
-        assert_eq!(compact("[\"\\\\\" , \"é \"]"), "[\"\\\\\",\"é \"]");
-    }
 
     #[test]
     fn text_borrows_and_rejects_unpaired_surrogates() {

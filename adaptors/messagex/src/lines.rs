@@ -34,7 +34,7 @@ impl LineReader {
     /// `FRAME_TOO_LARGE` or `INVALID_MESSAGE`, after which the stream cannot be read.
     pub(crate) fn peek<'a>(&mut self, input: &'a [u8]) -> Result<Packet<'a>, Failure> {
         let unscanned = input.get(self.scanned..).unwrap_or_default();
-        let len = unscanned.iter().position(|byte| *byte == b'\n').unwrap_or(unscanned.len());
+        let len = memchr::memchr(b'\n', unscanned).unwrap_or(unscanned.len());
         self.scanned += len;
         if self.first_printable.is_none() {
             self.first_printable = unscanned.iter().take(len).copied().find(u8::is_ascii_graphic);

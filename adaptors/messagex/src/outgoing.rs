@@ -8,7 +8,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::{Egress, metadata, payload};
 use framegate_frame::names;
 
-use crate::body::{BASE64, Form};
+use crate::body::{BASE64, Body, Form};
 use crate::commands::Dialect;
 use crate::headers::{self, HeaderJson, is_death_header};
 use crate::json::{self, JsonType, Object};
@@ -21,7 +21,10 @@ const SHARED_BYTES_MIN: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct Outgoing<'a> {
     message: Egress<'a>,
-    form: Form,
+    body: Body<'a>,
+    content_type: Option<&'a str>,
+    /// The publisher's id, or one derived from the queue and sequence number.
+    pub(crate) message_id: Cow<'a, str>,
     /// The publisher's `properties` object from the private attribute.
     raw_properties: Option<&'a str>,
     properties: Properties<'a>,
@@ -46,10 +49,10 @@ impl<'a> Outgoing<'a> {
         }
         let content_type = message.frame.attr(names::DATACONTENTTYPE);
         let data = message.frame.data();
-        let form = match form.filter(|_| !is_converted) {
-            Some(form) => form.or_detect(content_type, data),
-            None if private.is_empty() && payload::compression(message.frame).is_some() => Form::Base64,
-            None => Form::detect(content_type, data),
+        let body = match form.filter(|_| !is_converted) {
+            Some(form) => Body::prefer(form, content_type, data),
+            None if private.is_empty() && payload::compression(message.frame).is_some() => Body::Base64(data),
+            None => Body::detect(content_type, data),
         };
         let mut properties = raw_properties
             .and_then(|raw_properties| Properties::parse(raw_properties).ok())
@@ -57,30 +60,25 @@ impl<'a> Outgoing<'a> {
         if is_converted {
             properties.content_type = None;
         }
-        Self { message, form, raw_properties, properties, raw_headers }
-    }
-
-    /// Returns the publisher's id, or one derived from the queue and sequence number.
-    pub(crate) fn message_id(&self) -> Cow<'a, str> {
-        self.properties.message_id.clone().unwrap_or_else(|| metadata::id(self.message))
+        let message_id = properties.message_id.clone().unwrap_or_else(|| metadata::id(message));
+        Self { message, body, content_type, message_id, raw_properties, properties, raw_headers }
     }
 
     /// Returns the value of `encoding`, if the body needs one.
     pub(crate) fn encoding(&self) -> Option<&'static str> {
-        (self.form == Form::Base64).then_some(BASE64)
+        (self.body.form() == Form::Base64).then_some(BASE64)
     }
 
     /// Appends the body, or returns it if it is large and can be written without copying.
     pub(crate) fn put_body(&self, buffer: &mut BytesMut) -> Option<Bytes> {
-        let frame = self.message.frame;
-        // `Form` has checked that the data is text where it must be.
-        let text = || std::str::from_utf8(frame.data()).unwrap_or_default();
-        match self.form {
-            Form::Base64 => put_base64(buffer, frame.data()),
-            Form::Text => json::put(buffer, text()),
-            Form::Json => match json::compact(text()) {
-                Cow::Borrowed(json) if json.len() >= SHARED_BYTES_MIN => return Some(frame.data_bytes()),
-                json => buffer.put_slice(json.as_bytes()),
+        match self.body {
+            Body::Base64(data) => put_base64(buffer, data),
+            Body::Text(text) => json::put_text(buffer, text),
+            Body::Json(json) => match json.compact() {
+                Cow::Borrowed(json) if json.len() >= SHARED_BYTES_MIN => {
+                    return Some(self.message.frame.as_bytes().slice_ref(json.as_bytes()));
+                }
+                json => buffer.extend_from_slice(json.as_bytes()),
             },
         }
         None
@@ -103,22 +101,25 @@ impl<'a> Outgoing<'a> {
                 }
             });
         }
-        let mut attribute = |is_set: bool, name: &str, attribute: &str| {
-            if let Some(value) = frame.attr(attribute).filter(|_| !is_set) {
-                object.field(name, value);
-            }
-        };
         let properties = &self.properties;
-        attribute(properties.content_type.is_some(), "contentType", names::DATACONTENTTYPE);
-        attribute(properties.content_encoding.is_some(), "contentEncoding", names::CONTENTENCODING);
-        attribute(properties.correlation_id.is_some(), "correlationId", names::EMCORRELATIONID);
-        attribute(properties.reply_to.is_some(), "replyTo", names::REPLYTO);
-        attribute(properties.message_type.is_some(), "type", names::TYPE);
+        if let Some(content_type) = self.content_type.filter(|_| properties.content_type.is_none()) {
+            object.text("contentType", content_type);
+        }
+        for (own, name, attribute) in [
+            (&properties.content_encoding, "contentEncoding", frame.attr(names::CONTENTENCODING)),
+            (&properties.correlation_id, "correlationId", frame.attr(names::EMCORRELATIONID)),
+            (&properties.reply_to, "replyTo", frame.attr(names::REPLYTO)),
+            (&properties.message_type, "type", frame.attr(names::TYPE)),
+        ] {
+            if let (None, Some(value)) = (own, attribute) {
+                object.text(name, value);
+            }
+        }
         if properties.message_id.is_none() {
-            object.field("messageId", &self.message_id());
+            object.text("messageId", &self.message_id);
         }
         if properties.delivery_mode.is_none() && envelope.persistent {
-            object.field("deliveryMode", &2);
+            object.plain_name("deliveryMode").extend_from_slice(b"2");
         }
         if let Some(priority) = envelope.priority.filter(|_| properties.priority.is_none()) {
             object.field("priority", &priority);
@@ -165,7 +166,7 @@ impl<'a> Outgoing<'a> {
             }
         } else {
             for (header, value) in metadata::context_headers(frame) {
-                object.field(header, value);
+                object.text(header, value);
             }
             metadata::visit_unmapped_headers(frame, headers, &mut |name, value| {
                 if !hidden(name) {

@@ -1,8 +1,8 @@
 //! Matches broker replies to the commands in progress.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use foldhash::{HashMap, HashSet};
 use framegate_adaptor_api::payload::Accept;
 use framegate_broker::{BindingSpec, ConsumerId, Name, QueueInfo, RequestId};
 use serde_json::Value;

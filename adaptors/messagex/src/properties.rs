@@ -52,6 +52,9 @@ impl<'a> Properties<'a> {
     /// `Invalid` naming the property.
     pub(crate) fn parse(object: &'a str) -> Result<Self, AdaptError> {
         let mut properties = Self::default();
+        if object == "{}" {
+            return Ok(properties);
+        }
         let mut first_error = None;
         let parsed = json::members(object, |name, raw| {
             if let Err(reason) = properties.set(&name, raw) {

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use framegate_adaptor_api::internal::read_array;
+use framegate_adaptor_api::internal::{JsonScanner, read_array};
 
 use crate::errors::{Failure, truncated};
 use crate::json::{self, JsonType};
@@ -147,6 +147,43 @@ fn check_exclusions(fields: &[Field], raw: &[Option<&str>]) -> Result<(), Failur
     Ok(())
 }
 
+/// The raw values of an object's members, in the order of a schema's fields.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Members<'a> {
+    fields: &'static [Field],
+    raw: [Option<&'a str>; FIELDS_MAX],
+}
+
+impl<'a> Members<'a> {
+    /// Reads the next value, and also returns its text. Reads nothing unless it is an object of distinct `fields`.
+    pub(crate) fn scan(fields: &'static [Field], scanner: &mut JsonScanner<'a>) -> Option<(&'a str, Self)> {
+        let mut raw = [None; FIELDS_MAX];
+        let mut ahead = scanner.clone();
+        let object = ahead.object(|scanner, name| {
+            raw[field_index(fields, &name)?].replace(scanner.value()?.text).is_none().then_some(())
+        })?;
+        *scanner = ahead;
+        Some((object, Self { fields, raw }))
+    }
+
+    /// Validates the values as [`Payload::parse`] does.
+    pub(crate) fn parse(&self) -> Result<Payload<'a>, Failure> {
+        self.validate(false)
+    }
+
+    fn validate(&self, is_strict: bool) -> Result<Payload<'a>, Failure> {
+        let Self { fields, raw } = self;
+        let mut values = [const { Value::Absent }; FIELDS_MAX];
+        for ((field, raw), value) in fields.iter().zip(raw).zip(&mut values) {
+            if raw.is_some() || field.presence != Presence::Optional {
+                *value = field.read(*raw, is_strict)?;
+            }
+        }
+        check_exclusions(fields, raw)?;
+        Ok(Payload { fields, values })
+    }
+}
+
 /// A validated payload. Getters treat a key outside the schema as absent.
 #[derive(Debug)]
 pub(crate) struct Payload<'a> {
@@ -181,12 +218,7 @@ impl<'a> Payload<'a> {
         if let Some(refusal) = refusal {
             return Err(refusal);
         }
-        let mut values = std::array::from_fn(|_| Value::Absent);
-        for ((field, raw), value) in fields.iter().zip(raw).zip(&mut values) {
-            *value = field.read(raw, is_strict)?;
-        }
-        check_exclusions(fields, &raw)?;
-        Ok(Self { fields, values })
+        Members { fields, raw }.validate(is_strict)
     }
 
     pub(crate) fn text(&self, key: Key) -> Option<&str> {

@@ -306,7 +306,12 @@ impl MessagexSession {
                 return Ok(());
             }
         }
-        let payload = self.handler.dialect.parse(envelope.command, envelope.payload)?;
+        let payload = match &envelope.members {
+            Some(members) if self.handler.dialect == Dialect::Standard => {
+                members.parse().map_err(|failure| envelope.command.advise(failure))?
+            }
+            _ => self.handler.dialect.parse(envelope.command, envelope.payload)?,
+        };
         out.warn(request_id, mistakes::find(op, &payload), &self.handler.server);
         match op {
             Op::Ping => {

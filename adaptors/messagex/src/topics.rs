@@ -2,9 +2,9 @@
 //!
 //! Their events are not acknowledged. The socket's backpressure pauses them, as it does an SSE stream.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use framegate_adaptor_api::internal::EventFilter;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::session::{Held, SUBSCRIPTIONS_MAX};

@@ -196,6 +196,26 @@ fn accept_converts_an_untyped_body() {
 }
 
 #[test]
+fn subscribers_that_share_an_event_get_their_own_form_of_it_as_in_a_replay() {
+    let gateway = Gateway::start();
+    let subscribe = |accept: Option<&str>, from: &str| {
+        let mut client = connect(&gateway);
+        client.ok("TOPIC_SUBSCRIBE", json!({"topic": "t", "accept": accept, "from": from}));
+        client
+    };
+    let accepts = [None, Some("application/json"), Some("original")];
+    let mut subscribers = [accepts; 3].map(|accepts| accepts.map(|accept| subscribe(accept, "latest")));
+    let mut publisher = connect(&gateway);
+    publisher.ok("TOPIC_PUBLISH", json!({"topic": "t", "body": "eyJpZCI6N30=", "encoding": "base64"}));
+    gateway.http().publish_json("t", &json!({"text": "x".repeat(5000)})).expect_status(202);
+    let read = |client: &mut MessageX| [(); 2].map(|()| expect(client, "TOPIC_MESSAGE"));
+    let live = subscribers.each_mut().map(|clients| clients.each_mut().map(read));
+    let replayed = accepts.map(|accept| read(&mut subscribe(accept, "earliest")));
+    assert_eq!((&replayed[0][0]["encoding"], &replayed[1][0]["body"]), (&json!("base64"), &json!({"id": 7})));
+    assert!(live.iter().all(|events| *events == replayed), "{live:?}");
+}
+
+#[test]
 fn slow_subscriber_with_a_lossy_policy_skips_to_the_newest_event() {
     let gateway = Gateway::start();
     let mut subscriber = connect(&gateway);

@@ -14,9 +14,10 @@ use uuid::Uuid;
 
 use super::{Call, Dialect, Op};
 use crate::adaptor::{Incoming, PublishContext};
-use crate::codec::{put_event, put_failure, put_success};
+use crate::codec::{begin_success, end_success, put_event, put_failure, put_success};
 use crate::errors::{Code, Failure};
 use crate::handler::{Handler, UnexpectedReply};
+use crate::json::{Object, put_decimal};
 use crate::limits::{DELIVERY_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::output::Output;
 use crate::pending::Continuation;
@@ -50,18 +51,6 @@ struct Confirm<'a> {
     routed_queues: Option<u32>,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct TopicConfirm<'a> {
-    message_id: &'a str,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    duplicate: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    offset: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cursor: Option<String>,
-}
-
 impl Handler {
     pub(super) fn publish(&mut self, call: &mut Call<'_, '_>) -> Result<(), Failure> {
         let (exchange, key) = self.destination(call.payload)?;
@@ -86,7 +75,8 @@ impl Handler {
         let topic = cached_name(&mut self.last_key, call.payload.text_or_empty(Key::Topic))?;
         let kind =
             if call.payload.flag(Key::Ephemeral) { PublishKind::Ephemeral } else { PublishKind::Topic };
-        let (publish, message_id) = self.decode(call, kind, Name::from_static(AMQ_TOPIC), topic)?;
+        let exchange = cached_name(&mut self.last_exchange, AMQ_TOPIC)?;
+        let (publish, message_id) = self.decode(call, kind, exchange, topic)?;
         self.request(call, Request::Publish(publish), Continuation::TopicPublished(message_id));
         Ok(())
     }
@@ -120,7 +110,7 @@ impl Handler {
             persistent: payload.optional_flag(Key::Persistent),
         };
         let context = PublishContext {
-            generate_id: || Uuid::now_v7().to_string(),
+            generate_id: || Uuid::now_v7().hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned(),
             message_id: Cell::default(),
             is_id_generated: Cell::default(),
             user_id: Cell::default(),
@@ -244,13 +234,20 @@ impl Handler {
         out: &mut Output<'_>,
     ) -> Result<(), UnexpectedReply> {
         let Reply::Published(published) = reply else { return Err(UnexpectedReply) };
-        let offset = published.offset.map(|offset| offset.0);
-        let cursor = published.cursor.map(|cursor| cursor.to_string());
-        put_success(
-            request_id,
-            out,
-            &TopicConfirm { message_id, duplicate: published.duplicate, offset, cursor },
-        );
+        let packet = begin_success(request_id, out);
+        let mut confirm = Object::begin(out.buffer());
+        confirm.text("messageId", message_id);
+        if published.duplicate {
+            confirm.raw("duplicate", "true");
+        }
+        if let Some(offset) = published.offset {
+            put_decimal(confirm.plain_name("offset"), offset.0);
+        }
+        if let Some(cursor) = published.cursor {
+            confirm.text("cursor", cursor.text().as_str());
+        }
+        confirm.end();
+        end_success(packet, request_id, out);
         Ok(())
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct Command {
 
 impl Command {
     /// Replaces the failure of an option that only a related command or protocol has with what to do instead.
-    pub(super) fn advise(&self, failure: Failure) -> Failure {
+    pub(crate) fn advise(&self, failure: Failure) -> Failure {
         let advice = match (self.op, failure.field.as_str()) {
             (Op::TopicPublish, "delay") => "use PUBLISH with an x-delayed-message exchange",
             (Op::TopicSubscribe | Op::Consume, "group") => "use GROUP_CONSUME",

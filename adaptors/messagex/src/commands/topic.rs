@@ -3,7 +3,7 @@
 //! TOPIC_POSITION reports a cursor that has advanced without an event. It is sent after PING, once a minute, and
 //! before the server closes the connection.
 
-use bytes::{BufMut as _, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::Egress;
 use framegate_adaptor_api::session::{Held, Subscribed};
 use framegate_broker::feed::{From as Start, StartFilter};
@@ -15,12 +15,13 @@ use serde_json::json;
 use super::Call;
 use super::consume::parse_accept;
 use super::topic_options::{parse_patterns, parse_slow_consumer_policy, parse_start};
+use crate::adaptor::DeliveryFormat;
 use crate::codec::{begin_event, put_event, put_failure, put_success};
-use crate::delivery::{Conversion, put_message};
+use crate::delivery::{Conversion, put_members, put_message};
 use crate::errors::{Code, Failure, truncated};
 use crate::handler::Handler;
 use crate::json::{self, Object};
-use crate::limits::{PATTERN_BYTES, PATTERNS_MAX, PATTERNS_UNCHARGED};
+use crate::limits::{PATTERN_BYTES, PATTERNS_MAX, PATTERNS_UNCHARGED, PAYLOAD_BYTES_MAX};
 use crate::output::Output;
 use crate::pending::Continuation;
 use crate::schema::Key;
@@ -143,15 +144,38 @@ impl Handler {
         };
         let begin = |out: &mut Output<'_>| {
             let packet = begin_event("TOPIC_MESSAGE", out);
-            let mut object = Object::begin(out.buffer());
-            object.field("subscriptionId", &*subscription.id);
-            object.field("topic", event.topic.as_str());
-            object.field("cursor", &format_args!("{}", event.cursor));
+            Object::begin(out.buffer()).text("subscriptionId", &subscription.id);
             packet
         };
-        if put_message(message, &conversion, begin, |tail| put_tail(tail, event), &mut self.format, out)
-            .is_ok()
-        {
+        let put_head = |buffer: &mut BytesMut| {
+            let mut object = Object::resume(buffer);
+            object.text("topic", &event.topic);
+            object.text("cursor", event.cursor.text().as_str());
+        };
+        let put_own = |format: &mut DeliveryFormat, out: &mut Output<'_>| {
+            let begin = |out: &mut Output<'_>| {
+                let packet = begin(out);
+                put_head(out.buffer());
+                packet
+            };
+            put_message(message, &conversion, begin, |tail| put_tail(tail, event), format, out)
+        };
+        // The members after the subscription's id are the same for all subscribers, apart from a dead-letter history.
+        let is_shareable = envelope.deaths.is_empty() && frame.data().len() <= PAYLOAD_BYTES_MAX;
+        let shared = (is_shareable && !event.is_first_read()).then(|| {
+            event.encoded(conversion.cache_key(), |_| {
+                let mut members = BytesMut::with_capacity(frame.as_bytes().len() + 384);
+                put_head(&mut members);
+                if put_members(message, &conversion, &mut self.format, &mut members).is_err() {
+                    return Bytes::new();
+                }
+                put_tail(&mut members, event);
+                members.freeze()
+            })
+        });
+        let is_written = shared
+            .is_some_and(|members| !members.is_empty() && begin(out).end_with(members, &[], out).is_ok());
+        if is_written || put_own(&mut self.format, out).is_ok() {
             subscription.sent = Some(event.cursor);
         } else {
             put_loss(subscription, event.cursor, "UNDELIVERABLE", out);
@@ -181,10 +205,10 @@ fn put_loss(subscription: &mut Subscription, cursor: Cursor, reason: &str, out: 
 
 fn put_tail(tail: &mut BytesMut, event: &FeedEvent) {
     tail.put_slice(b",\"timestamp\":");
-    json::put(tail, &event.envelope.time_ms);
+    json::put_decimal(tail, event.envelope.time_ms);
     if let Some((_, offset)) = event.kept {
         tail.put_slice(b",\"offset\":");
-        json::put(tail, &offset.0);
+        json::put_decimal(tail, offset.0);
     }
     tail.put_slice(b"}}");
 }
