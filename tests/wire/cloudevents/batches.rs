@@ -68,6 +68,24 @@ fn a_refused_batch_names_the_event_at_fault_over_http_and_websocket() {
 }
 
 #[test]
+fn a_batch_can_return_what_each_event_would_get_alone() {
+    let gateway = Gateway::start();
+    let route = "POST /v1/topics/docs/events";
+    let events = json!(["a", "b", "a"].map(|id| event(id, "docs", json!(1))));
+    let http = gateway.http().header("Content-Type", BATCH).header("Prefer", "results=each");
+    let results = http.expect(202, route, &events)["results"].take();
+    let single = gateway.http().header("Content-Type", "application/cloudevents+json");
+    for (index, is_duplicate) in [false, false, true].into_iter().enumerate() {
+        let alone = single.expect(202, route, &events[index]);
+        assert_eq!(results[index]["duplicate"], is_duplicate);
+        for member in ["id", "source", "offset"] {
+            assert_eq!(results[index][member], alone[member], "{member} of {index}");
+        }
+    }
+    assert!(results[1]["cursor"].is_string(), "{results}");
+}
+
+#[test]
 fn a_refusal_that_no_event_causes_names_none() {
     let gateway = Gateway::start_with(options(""));
     let http = gateway.http().token(&token("ann", "", "publish:topic:docs")).header("Content-Type", BATCH);

@@ -8,6 +8,7 @@ mod groups;
 mod jobs;
 mod pattern_groups;
 mod polling;
+mod prefetch;
 mod publishing;
 mod sse;
 mod websocket;

@@ -15,7 +15,9 @@ const OPERATIONS: &[(&str, &[&str])] = &[
     ("ack", &["sub", "ackIds", "upTo", "result"]),
     ("nack", &["sub", "ackIds", "delay", "requeue", "error"]),
     ("extend", &["sub", "ackIds", "by"]),
+    ("release", &["sub", "ackIds"]),
     ("credit", &["sub", "add"]),
+    ("prefetch", &["sub", "count"]),
     ("request", &["topic", "event", "timeout", "accept"]),
     ("subscribe", &[
         "sub", "topic", "queue", "mode", "group", "member", "distribution", "from", "after", "filters", "slow",

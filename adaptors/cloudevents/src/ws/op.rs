@@ -68,7 +68,9 @@ pub(crate) enum Control {
     Ack(AckTarget),
     Nack { ack_ids: Vec<String>, delay_ms: u64, requeue: bool },
     Extend { ack_ids: Vec<String>, by_ms: u64 },
+    Release { ack_ids: Vec<String> },
     Credit(u32),
+    Prefetch(u32),
     Pause,
     Resume,
 }
@@ -149,6 +151,7 @@ pub(super) struct Members<'a> {
     pub(super) error: Option<String>,
     pub(super) by: Option<u64>,
     pub(super) add: Option<u32>,
+    pub(super) count: Option<u32>,
     #[serde(borrow)]
     pub(super) event: Option<&'a RawValue>,
     #[serde(borrow)]
@@ -342,6 +345,13 @@ fn read(op: &str, header: &Header<'_>, mut members: Members<'_>) -> Result<Op, P
         "credit" => {
             control(Control::Credit(credit(members.add.ok_or_else(|| bad_request("add is missing"))?)?))?
         }
+        "release" => control(Control::Release { ack_ids: ids()? })?,
+        "prefetch" => match members.count.ok_or_else(|| bad_request("count is missing"))? {
+            count @ ..=CREDIT_MAX => control(Control::Prefetch(count))?,
+            count => {
+                return Err(bad_request(format!("invalid count {count}: expected at most {CREDIT_MAX}")));
+            }
+        },
         "pause" => control(Control::Pause)?,
         "resume" => control(Control::Resume)?,
         "refresh" => Op::Refresh { token: Secret(token.ok_or_else(|| bad_request("token is missing"))?) },

@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Outbound, Warnings};
-use framegate_broker::{ConsumerId, Lease, Request, RequestId};
+use framegate_broker::{ConsumerId, Lease, Request, RequestId, Settle};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -40,7 +40,12 @@ pub(super) enum Pending {
         /// The events, if they were sent as an array.
         batch: Option<Vec<Label>>,
     },
-    Settle(Ticket),
+    Settle {
+        ticket: Ticket,
+        /// The request, if it ends several leases.
+        batch: Option<Box<Settle>>,
+    },
+    Prefetch(Ticket, ConsumerId),
     Presence {
         ticket: Ticket,
         request: Box<PresenceRequest>,

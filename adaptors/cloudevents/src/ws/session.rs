@@ -14,8 +14,8 @@ use framegate_adaptor_api::{
     Credentials, LoginError, Outbound, Progress, Session, SessionError, Welcome, close_code,
 };
 use framegate_broker::{
-    BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal, Query,
-    Reply, Request, Settle,
+    BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Lease, Name, Outcome, PresenceEvent,
+    Principal, Query, Reply, Request, Settle,
 };
 use serde_json::json;
 
@@ -24,7 +24,7 @@ use super::calls::Calls;
 use super::op::{CallRequest, Command, Op, bad_request, parse};
 use super::pipeline::{Pending, Pipeline, Ticket};
 use super::publish::Publisher;
-use super::subscriptions::Subscriptions;
+use super::subscriptions::{Controlled, Subscriptions};
 use super::write::{array_segments, error, message, notice, open_member, send};
 use crate::codec::Codec;
 use crate::expiry::ExpiryWarning;
@@ -181,11 +181,18 @@ impl JsonSession {
             }
             Op::Control { sub, control, report } => {
                 match self.subscriptions.control(ticket.sub.insert(sub), control, pipeline, out) {
-                    Ok(Some(settle)) => {
+                    Ok(Controlled::Settle(settle)) => {
+                        let is_batch = matches!(&settle.lease, Lease::Positions(_, all) if all.len() > 1)
+                            && !matches!(settle.outcome, Outcome::Extend { .. })
+                            && report.is_none();
+                        let batch = is_batch.then(|| Box::new(settle.clone()));
                         let settle = Settle { report: report.map(|report| *report), ..settle };
-                        pipeline.submit(Request::Settle(settle), Pending::Settle(ticket), out);
+                        pipeline.submit(Request::Settle(settle), Pending::Settle { ticket, batch }, out);
                     }
-                    Ok(None) => pipeline.succeed(ticket, ()),
+                    Ok(Controlled::Prefetch(consumer, credit)) => {
+                        pipeline.submit(Request::Credit(credit), Pending::Prefetch(ticket, consumer), out);
+                    }
+                    Ok(Controlled::Done) => pipeline.succeed(ticket, ()),
                     Err(problem) => pipeline.fail(ticket, problem),
                 }
             }
@@ -260,7 +267,23 @@ impl JsonSession {
             (Pending::Publish { ticket, batch: Some(labels) }, Err(error)) => {
                 pipeline.fail(ticket, batch::refusal(error, &labels, Problem::from));
             }
-            (Pending::Settle(ticket), Ok(_)) => pipeline.succeed(ticket, ()),
+            (Pending::Settle { ticket, .. } | Pending::Prefetch(ticket, _), Ok(_)) => {
+                pipeline.succeed(ticket, ());
+            }
+            (Pending::Settle { ticket, batch: Some(batch) }, Err(error @ BrokerError::UnknownDelivery)) => {
+                // The broker has settled none, and the client cannot name the valid ones again.
+                if let Lease::Positions(consumer, positions) = batch.lease {
+                    for position in positions {
+                        let settle = Settle::new(Lease::Positions(consumer, vec![position]), batch.outcome);
+                        pipeline.submit_untracked(Request::Settle(settle), out);
+                    }
+                }
+                pipeline.fail(ticket, error);
+            }
+            (Pending::Prefetch(ticket, consumer), Err(error)) => {
+                self.subscriptions.on_prefetch_refused(consumer, pipeline, out);
+                pipeline.fail(ticket, error);
+            }
             (Pending::Presence { ticket, request }, Ok(Reply::Presence(mut presence))) => {
                 if let (Some(principal), State::Authenticated(login)) = (&self.principal, &self.state) {
                     hide_members(&mut presence, principal, &request.topic, &login.vhost);
@@ -283,7 +306,7 @@ impl JsonSession {
             }
             (
                 Pending::Publish { ticket, .. }
-                | Pending::Settle(ticket)
+                | Pending::Settle { ticket, .. }
                 | Pending::Presence { ticket, .. }
                 | Pending::History { ticket, .. },
                 result,

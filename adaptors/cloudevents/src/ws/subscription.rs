@@ -15,7 +15,7 @@ use crate::codec::{Codec, SplitJson};
 use crate::event::JsonFormat;
 use crate::filter::Filters;
 use crate::http::problem::Problem;
-use crate::limits::UNCONFIRMED_BYTES_MAX;
+use crate::limits::{CREDIT_MAX, UNCONFIRMED_BYTES_MAX};
 use crate::source::{Leased, Source};
 
 const EVENT_MEMBER: &[u8] = br#","event":"#;
@@ -42,6 +42,8 @@ pub(crate) struct Subscription {
     pub(crate) ack: AckMode,
     /// The limit on unacknowledged deliveries. With automatic acks, only zero limits delivery.
     pub(crate) credit: u32,
+    /// The deliveries beyond `credit` that the client has asked for with `prefetch`.
+    pub(crate) ahead: u32,
     pub(crate) encoding: Encoding,
     pub(crate) codec: Arc<Codec>,
     /// Whether the client has sent `pause`.
@@ -93,6 +95,7 @@ impl Subscription {
             kind,
             ack,
             credit,
+            ahead: 0,
             encoding,
             codec: codec.with_accept(accept),
             paused: false,
@@ -248,7 +251,7 @@ impl Subscription {
         if self.paused || self.credit == 0 || self.is_buffer_full() {
             return Some(0);
         }
-        self.requires_acks().then_some(self.credit)
+        self.requires_acks().then_some((self.credit + self.ahead).min(CREDIT_MAX))
     }
 
     /// Returns whether a queue or group must stop delivering. Buffered events are outside the connection's window.

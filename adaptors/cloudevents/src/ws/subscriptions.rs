@@ -26,6 +26,14 @@ use crate::http::problem::Problem;
 use crate::limits::{ACK_WAIT, CREDIT_MAX, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_UNCHARGED};
 use crate::source::{Leased, Source};
 
+/// What the response to an operation on a subscription waits for.
+pub(super) enum Controlled {
+    Done,
+    Settle(Settle),
+    /// The broker's reply follows the deliveries of the earlier credit.
+    Prefetch(ConsumerId, Credit),
+}
+
 pub(super) struct Subscriptions {
     codec: Arc<Codec>,
     budget: SubscriptionBudget,
@@ -172,14 +180,14 @@ impl Subscriptions {
         }
     }
 
-    /// Applies an operation to the subscription `name`. Returns a settlement if the response depends on one.
+    /// Applies an operation to the subscription `name`.
     pub(super) fn control(
         &mut self,
         name: &str,
         control: Control,
         pipeline: &mut Pipeline,
         out: &mut Outbound,
-    ) -> Result<Option<Settle>, Problem> {
+    ) -> Result<Controlled, Problem> {
         let entry = self
             .entries
             .iter_mut()
@@ -191,12 +199,13 @@ impl Subscriptions {
             self.changed.push(consumer);
         }
         let settle = |positions, outcome| {
-            Ok(is_leased.then_some(Settle::new(Lease::Positions(consumer, positions), outcome).with_reply()))
+            let settle = Settle::new(Lease::Positions(consumer, positions), outcome).with_reply();
+            Ok(if is_leased { Controlled::Settle(settle) } else { Controlled::Done })
         };
         match control {
             Control::Unsubscribe => {
                 self.unsubscribe(consumer, pipeline, out);
-                return Ok(None);
+                return Ok(Controlled::Done);
             }
             Control::Ack(AckTarget::Ids(ids)) => return settle(entry.take(&ids)?, Outcome::Ack),
             Control::Ack(AckTarget::UpTo(cursor)) => return settle(entry.take_up_to(&cursor)?, Outcome::Ack),
@@ -213,6 +222,17 @@ impl Subscriptions {
             Control::Extend { ack_ids, by_ms } => {
                 return settle(entry.resolve(&ack_ids)?, Outcome::Extend { lease_ms: by_ms });
             }
+            Control::Release { .. } | Control::Prefetch(_) if !is_leased || !entry.requires_acks() => {
+                return Err(bad_request(
+                    "release and prefetch require a queue or a consumer group, with acks",
+                ));
+            }
+            Control::Release { ack_ids } => return settle(entry.take(&ack_ids)?, Outcome::Release),
+            Control::Prefetch(count) => {
+                entry.ahead = count;
+                let credit = if count == 0 { Credit::Consumer } else { Credit::Ahead };
+                return Ok(Controlled::Prefetch(consumer, credit(consumer, entry.prefetch())));
+            }
             Control::Credit(add) => entry.credit = entry.credit.saturating_add(add).min(CREDIT_MAX),
             Control::Pause => entry.pause(out),
             Control::Resume => entry.paused = false,
@@ -220,7 +240,19 @@ impl Subscriptions {
         if is_leased {
             update_credit(entry, pipeline, out);
         }
-        Ok(None)
+        Ok(Controlled::Done)
+    }
+
+    pub(super) fn on_prefetch_refused(
+        &mut self,
+        consumer: ConsumerId,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) {
+        if let Some(entry) = find(&mut self.entries, consumer) {
+            entry.ahead = 0;
+            update_credit(entry, pipeline, out);
+        }
     }
 
     fn unsubscribe(&mut self, consumer: ConsumerId, pipeline: &mut Pipeline, out: &mut Outbound) {

@@ -28,7 +28,7 @@ pub(super) fn consumes(request: &Request) -> bool {
             | Request::ConsumeGroup(..)
             | Request::Fetch(_)
             | Request::FetchGroup(..)
-            | Request::Credit(Credit::Consumer(..))
+            | Request::Credit(Credit::Consumer(..) | Credit::Ahead(..))
     )
 }
 
@@ -53,7 +53,7 @@ fn remove_credit(request: &mut Request) {
             consume.prefetch = Some(0);
         }
         Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack = false,
-        Request::Credit(Credit::Consumer(_, limit)) => *limit = Some(0),
+        Request::Credit(Credit::Consumer(_, limit) | Credit::Ahead(_, limit)) => *limit = Some(0),
         _ => {}
     }
 }

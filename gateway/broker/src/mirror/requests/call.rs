@@ -8,7 +8,7 @@ use crate::types::error::BrokerError;
 use crate::types::group::{DeliveryOrder, Filter, GroupSpec, HistoryQuery, Member};
 use crate::types::ids::{ConsumerId, RequestId};
 use crate::types::name::Name;
-use crate::types::request::{Answer, Consume, Credit, Define, Publish, Query, Request, Settle};
+use crate::types::request::{Answer, Consume, Credit, Define, Outcome, Publish, Query, Request, Settle};
 
 /// Rebuilds the filter of a group member from its [`Filter::export`]. Returns `None` for a text that it does not know.
 pub type RestoreFilter = dyn Fn(&str) -> Option<Arc<dyn Filter>> + Send + Sync;
@@ -60,7 +60,10 @@ impl Call {
             Request::Mailbox { consumer, prefix } => Self::Mailbox(consumer, prefix),
             Request::Credit(Credit::Consumer(consumer, prefetch)) => Self::Credit(consumer, prefetch),
             Request::Cancel(consumer) => Self::Cancel(consumer),
-            Request::Settle(settle) if settle.details.is_none() => Self::Settle(settle),
+            // An owner of 0.1.4 would close the channel at a release, as it would at `Credit::Ahead`.
+            Request::Settle(settle) if settle.details.is_none() && settle.outcome != Outcome::Release => {
+                Self::Settle(settle)
+            }
             Request::Recover(consumer) => Self::Recover(consumer),
             Request::Define(Define::Group(spec)) => Self::DefineGroup(spec),
             Request::Query(Query::Group { topic, group }) => Self::Group(topic, group),

@@ -138,7 +138,7 @@ impl ConnectionConsumers {
 
     pub(super) fn set_credit(&mut self, credit: &Credit) {
         match *credit {
-            Credit::Consumer(id, prefetch) => {
+            Credit::Consumer(id, prefetch) | Credit::Ahead(id, prefetch) => {
                 if let Some(consumer) = self.consumers.get_mut(&id) {
                     consumer.prefetch = prefetch;
                 }

@@ -75,13 +75,24 @@ pub(super) fn confirm(shard: &mut Shard, key: ConsumerKey) {
     wake(shard, key);
 }
 
-pub(super) fn set_credit(shard: &mut Shard, connection: ConnectionId, credit: Credit) {
+pub(super) fn set_credit(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    credit: Credit,
+) -> Result<(), BrokerError> {
+    if let Credit::Ahead(consumer, _) = credit
+        && let Some(queue) = shard.consumers.queue_of((connection, consumer))
+        && !lifecycle::may_deliver_ahead(shard, queue)
+    {
+        return Err(BrokerError::NotSupported { what: "prefetching jobs, or under a delivery limit" });
+    }
     shard.consumers.set_credit(connection, &credit);
     match credit {
-        Credit::Consumer(consumer, _) => wake(shard, (connection, consumer)),
+        Credit::Consumer(consumer, _) | Credit::Ahead(consumer, _) => wake(shard, (connection, consumer)),
         Credit::Pool(pool, _) => wake_pool(shard, connection, pool),
         Credit::Join(..) => {}
     }
+    Ok(())
 }
 
 /// Resumes deliveries to a consumer if it has credit.

@@ -46,6 +46,19 @@ pub(super) fn may_deliver(shard: &mut Shard, queue: QueueId, kind: QueueKind) ->
     }
 }
 
+/// Returns whether a consumer may hold messages that it has not started, without using up their attempts.
+pub(super) fn may_deliver_ahead(shard: &Shard, queue: QueueId) -> bool {
+    match shard.log.kind(queue) {
+        Plain | Session => {
+            shard.log.queue(queue).is_some_and(|state| state.properties().delivery_limit.is_none())
+        }
+        Job => false,
+        Group => shard.log.logged().group(queue).is_some_and(|stored| {
+            stored.spec.retry.with_settings(shard.groups.retry_settings(queue), 1).attempts_max == 0
+        }),
+    }
+}
+
 /// Returns the first unexpired message that `selector` accepts.
 #[inline]
 pub(super) fn select(

@@ -279,9 +279,9 @@ pub(super) fn handle(
         },
         Request::FetchGroup(fetch, member) => group::fetch(shard, to, connection, vhost, fetch, member),
         Request::Credit(credit) => {
-            consume::set_credit(shard, connection, credit);
+            let result = consume::set_credit(shard, connection, credit);
             // A consumer and its credit are not stored.
-            reply::ungated(shard, to, Ok(Reply::Done));
+            reply::ungated(shard, to, result.map(|()| Reply::Done));
         }
         Request::Cancel(consumer) if shard.consumers.is_active((connection, consumer)) => {
             consume::cancel(shard, (connection, consumer));

@@ -306,7 +306,7 @@ impl Model {
     pub(super) fn credit(&mut self, id: ConnectionId, credit: Credit) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match credit {
-            Credit::Consumer(consumer, limit) => {
+            Credit::Consumer(consumer, limit) | Credit::Ahead(consumer, limit) => {
                 if let Some(entry) = connection.consumers.get_mut(&consumer) {
                     entry.prefetch = limit;
                 }

@@ -339,6 +339,9 @@ impl Consume {
 pub enum Credit {
     /// Sets the limit of one consumer.
     Consumer(ConsumerId, Option<u32>),
+    /// Like `Consumer`, for a client that takes deliveries before it can process them. It fails for jobs, whose attempt
+    /// starts with the delivery, and under a delivery limit, towards which a lost connection would count them all.
+    Ahead(ConsumerId, Option<u32>),
     /// Sets the limit of a pool.
     Pool(PoolId, Option<u32>),
     /// Adds a running consumer to a pool. Its unsettled deliveries count against the pool's limit.
