@@ -186,12 +186,14 @@ export async function checkCalls(context) {
   await check("a publish whose response is lost is repeated, stored once and not overtaken", async (s) => {
     const client = s.client();
     s.network.resetAt = "202 Accepted";
-    const results = await Promise.all([1, 2, 3].map((n) => client.publish(s.id, n)));
+    const first = [1, 2].map((n) => client.publish(s.id, n));
+    await sleep(0);
+    const results = await Promise.all([...first, client.publish(s.id, 3)]);
     assert.deepEqual(
       results.map(({ offset, duplicate }) => [offset, duplicate]),
       [
         [0, true],
-        [1, false],
+        [1, true],
         [2, false],
       ],
     );

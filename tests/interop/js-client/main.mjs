@@ -1,5 +1,6 @@
 // Runs the checks of the JavaScript client and of the guides that use it. The groups mostly wait, so they run side by side.
 import { TRANSPORTS } from "./apps.mjs";
+import { checkAckBatches, checkPrefetching, checkPublishBatches } from "./batching.mjs";
 import { launch } from "./browser.mjs";
 import { checkCalls, checkConsumers, checkLongHandler } from "./calls.mjs";
 import { finish } from "./checks.mjs";
@@ -65,7 +66,9 @@ await Promise.all([
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   ...TRANSPORTS.map((transport) => checkRooms(context, transport)),
   ...TRANSPORTS.map((transport) => checkWaking(context, transport)),
+  ...TRANSPORTS.map((transport) => checkAckBatches(context, transport)),
   checkApi(),
+  checkPublishBatches(context),
   checkReleased(context),
   checkFallback(context),
   checkPages(context),
@@ -77,5 +80,7 @@ await Promise.all([
 ]);
 // A renewal has a deadline in real time, which Chromium can miss while it runs the pages of all other groups.
 await checkRenewal(context);
+// A client prefetches only while its handlers are fast, which the other groups would prevent in this process.
+await checkPrefetching(context);
 await browser.close();
 finish();

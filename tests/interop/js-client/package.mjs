@@ -9,7 +9,7 @@ import WebSocket from "ws";
 import { check } from "./harness.mjs";
 import { ADMIN } from "./server.mjs";
 
-const GZIPPED_BYTES_MAX = 13_000;
+const GZIPPED_BYTES_MAX = 15_000;
 const MODULES = `${import.meta.dirname}/node_modules`;
 
 export async function run(cwd, program, ...args) {
@@ -60,7 +60,7 @@ export async function checkPackage({ home, root, server, site }) {
     assert.ok(isCurrent, "web/static/client.js is out of date: run web/client/build");
   });
 
-  await check("the bundle has at most 13 KB gzipped", async () => {
+  await check("the bundle has at most 15 KB gzipped", async () => {
     const bytes = gzipSync(committed).length;
     assert.ok(bytes <= GZIPPED_BYTES_MAX, `${bytes} bytes`);
   });

@@ -6,6 +6,8 @@ import { stringify } from "./json.js";
 import { knownOptions, type OptionKind, unknownOptions } from "./options.js";
 import { Pool } from "./pool.js";
 import { isPattern } from "./positions.js";
+import { CREDIT_MAX } from "./prefetch.js";
+import { type NewEvent, Publisher } from "./publisher.js";
 import { type Handler, type Settings, type Source, Subscriber } from "./subscriber.js";
 import { Backoff, checkRange } from "./timers.js";
 import type { Need } from "./tokens.js";
@@ -43,8 +45,7 @@ export class Client {
   readonly #options: ClientOptions;
   readonly #pool: Pool;
   #http: Http;
-  /** The end of the latest publish to each target. */
-  readonly #publishes = new Map<string, Promise<unknown>>();
+  #publisher: Publisher;
   readonly #pageListeners = Object.entries({
     online: () => this.#http.timers.expire(),
     // A page in the back/forward cache would keep its connections, and so its user's presence.
@@ -63,6 +64,7 @@ export class Client {
   constructor(options: ClientOptions = {}) {
     this.#options = options;
     this.#http = new Http(options);
+    this.#publisher = new Publisher(this.#http);
     this.#checkOptions("client", options);
     this.#checkOptions("backoff", options.backoff);
     this.#pool = new Pool(options, this.#http);
@@ -87,6 +89,7 @@ export class Client {
     const previous = this.#http;
     const reason = "the token was replaced";
     this.#http = new Http({ ...this.#options, token });
+    this.#publisher = new Publisher(this.#http);
     this.#pool.suspend(reason);
     previous.close(new FramegateError("closed", reason));
     this.#pool.resume(this.#http);
@@ -120,12 +123,12 @@ export class Client {
     // A group has its own retry schedule.
     const delay = names.group ? undefined : 1000;
     const { concurrency = 1, retryDelay = delay, onError } = this.#checkOptions("consume", options);
-    checkRange("concurrency", concurrency, 1, 1000);
+    checkRange("concurrency", concurrency, 1, CREDIT_MAX);
     checkRange("retryDelay", retryDelay ?? 0, 0, 86_400_000);
     return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
   }
 
-  /** Publishes an event, and resolves once it is durable. Retries are deduplicated, and keep a target's order. */
+  /** Publishes an event, and resolves once it is durable. A target's calls keep their order, and share requests. */
   async publish(target: Target, data?: unknown, options: PublishOptions = {}): Promise<Published> {
     const { ephemeral } = this.#checkOptions("publish", options);
     return ephemeral ? this.#publishEphemeral(target, data, options) : this.#publish(target, data, options);
@@ -149,25 +152,11 @@ export class Client {
     return (await http.call<Published>(need, call))[0];
   }
 
-  async #publish(
-    target: Target,
-    data: unknown,
-    { timeout = TIMEOUT_MS, ...options }: PublishOptions = {},
-    right?: Need,
-  ): Promise<Published> {
-    const deadline = Date.now() + checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
+  #publish(target: Target, data: unknown, options: PublishOptions, right?: Need): Promise<Published> {
+    const { timeout = TIMEOUT_MS } = options;
+    checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
     const [need, path] = route(target, "events");
-    const call = { path, ...encode(toEvent(data, options)) };
-    // A publish that waits for an earlier one keeps the login with which it was made.
-    const http = this.#http;
-    const send = () => http.call<Published>(right ?? need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
-    const published = this.#publishes.get(path)?.then(send, send) ?? send();
-    this.#publishes.set(path, published);
-    try {
-      return (await published)[0];
-    } finally {
-      if (this.#publishes.get(path) === published) this.#publishes.delete(path);
-    }
+    return this.#publisher.publish(path, right ?? need, toEvent(data, options), timeout);
   }
 
   /** Publishes an event and resolves with the first reply. It is not repeated once the server may have accepted it. */
@@ -305,7 +294,7 @@ function route(target: Target, action: string): [Need, string] {
 }
 
 /** Builds a CloudEvent. Its random id lets the server recognize a retry. */
-function toEvent(data: unknown, { id, type, attributes }: PublishOptions): Pick<CloudEvent, "id" | "source"> {
+function toEvent(data: unknown, { id, type, attributes }: PublishOptions): NewEvent {
   const kind = kindOf(data);
   if (!JSON_KIND.test(kind) && kind !== "Uint8Array") throw invalid("data", kind, "JSON or a Uint8Array");
   const event = {

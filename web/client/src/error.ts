@@ -15,6 +15,8 @@ export class FramegateError extends Error {
   declare target?: string;
   /** The delay in milliseconds that the server asked for. */
   declare retryAfter?: number;
+  /** @internal The event for which the server has refused a batch. */
+  declare index?: number;
 
   constructor(code: string, message: string, details?: Partial<FramegateError>) {
     super(message);
@@ -29,12 +31,14 @@ export interface Problem {
   status?: number;
   reason?: string;
   retryable?: boolean;
+  index?: number;
 }
 
 /** @internal Converts what the server, or a proxy before it, sent. */
-export function fromProblem({ code = "http", status, detail, reason, retryable }: Problem): FramegateError {
+export function fromProblem({ code = "http", status, detail, reason, retryable, index }: Problem): FramegateError {
   retryable ??= !status || status >= 500 || status === 408 || status === 429;
-  return new FramegateError(code, detail ?? (status ? `status ${status}` : code), { status, reason, retryable });
+  const details = { status, reason, retryable, ...(index !== undefined && { index }) };
+  return new FramegateError(code, detail ?? (status ? `status ${status}` : code), details);
 }
 
 /** @internal */

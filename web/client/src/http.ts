@@ -26,6 +26,8 @@ export interface Call {
   timeoutMs?: number;
   /** Allows another attempt only after a denial, which has no effect on the server. */
   once?: boolean;
+  /** Fails at a limit instead of waiting, because a part of the request may be within it. */
+  isDivisible?: boolean;
 }
 
 /** A server, and the state that all requests and connections of one login share. */
@@ -164,6 +166,7 @@ export class Http {
         if (token) tokens.review(error, token, since);
         // The code `unauthorized` ends a call that has begun, whose repetition would be deduplicated.
         if (!error.retryable || (once && token && (!isDenial(error) || error.code === "unauthorized"))) throw error;
+        if (call.isDivisible && error.status === 429) throw error;
         await backoff.wait(error, deadline - Date.now());
         if (Date.now() >= deadline) throw error;
       }

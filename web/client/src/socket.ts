@@ -3,6 +3,7 @@ import { asError, type FramegateError, fromProblem, type Problem, timeoutError }
 import type { Http } from "./http.js";
 import { parse, stringify } from "./json.js";
 import { Link } from "./link.js";
+import type { NewEvent } from "./publisher.js";
 import type { Token, Tokens } from "./tokens.js";
 import type { ClientOptions, CloudEvent, PresenceChange, Published } from "./types.js";
 
@@ -35,6 +36,7 @@ export class Socket extends Link {
   readonly #socket: WebSocket;
   readonly #pending = new Map<number, (response: Message | undefined) => void>();
   #lastId = 0;
+  #watchedAt = 0;
   #isWelcomed?: boolean;
   #pingTimer?: ReturnType<typeof setTimeout>;
   #onClosed!: (error: FramegateError) => void;
@@ -75,7 +77,7 @@ export class Socket extends Link {
   }
 
   /** Publishes an ephemeral event, and waits until the server has accepted it. */
-  publish(topic: string, event: Pick<CloudEvent, "id" | "source">, timeoutMs: number): Promise<Published> {
+  publish(topic: string, event: NewEvent, timeoutMs: number): Promise<Published> {
     const { id, source } = event;
     return new Promise((resolve, reject) => {
       const cancel = this.http.timers.after(timeoutMs, () => reject(timeoutError(timeoutMs)));
@@ -87,6 +89,7 @@ export class Socket extends Link {
 
   /** Closes the socket unless the server answers soon. */
   check(): void {
+    this.#watchedAt = 0;
     this.watch(true, this.http.timers.checkMs);
     this.send({ op: "ping" });
   }
@@ -97,10 +100,15 @@ export class Socket extends Link {
 
   #onMessage(data: string): void {
     if (this.failure) return;
-    this.watch();
-    // Scripts cannot see the server's pings, so the client sends its own.
-    clearTimeout(this.#pingTimer);
-    this.#pingTimer = setTimeout(() => this.send({ op: "ping" }), this.http.timers.silenceMs / 3);
+    const { silenceMs } = this.http.timers;
+    // Restarting the timers costs more than handling an event.
+    if (Math.abs(Date.now() - this.#watchedAt) >= silenceMs / 1000) {
+      this.#watchedAt = Date.now();
+      this.watch();
+      // Scripts cannot see the server's pings, so the client sends its own.
+      clearTimeout(this.#pingTimer);
+      this.#pingTimer = setTimeout(() => this.send({ op: "ping" }), silenceMs / 3);
+    }
     let message: Message;
     try {
       message = parse(data);

@@ -8,6 +8,7 @@
 import { asError, type FramegateError, isDenial } from "./error.js";
 import type { Http } from "./http.js";
 import { stringify } from "./json.js";
+import { Leases } from "./leases.js";
 import { isAfter, isCursor, matches, type Start } from "./positions.js";
 import { type Message, Stream } from "./stream.js";
 import type { Subscriber, Transport } from "./subscriber.js";
@@ -57,6 +58,8 @@ class Lane {
   #temporary?: Stream;
   /** The subscriptions of the latest request, one of which has caused any refusal. */
   #requested: Subscriber[] = [];
+  /** Those of a consumer, which has a lane of its own. A stream's credit is fixed, so it does not prefetch. */
+  #leases?: Leases;
   #hasChanged?: boolean;
   #interrupt?: () => void;
 
@@ -200,15 +203,15 @@ class Lane {
   }
 
   #dispatch({ id, topic, event, control }: Message, subscriber: Subscriber): void {
-    const { source } = subscriber;
-    if (subscriber.credit) {
+    const { source, consumer } = subscriber;
+    if (consumer) {
       if (control?.lost) subscriber.onLoss(id!);
       if (!event) return;
-      subscriber.onDelivery(event, (op, details) => {
-        const id = event.framegateackid;
-        const body = stringify({ [`${op}s`]: [op === "ack" && !details ? id : { ...details, id }] });
-        return this.#http.call({ ...source }, { path: "acks", body });
+      this.#leases ??= new Leases(async (op, ids, details) => {
+        const body = stringify({ [`${op}s`]: op === "ack" && !details ? ids : ids.map((id) => ({ ...details, id })) });
+        return (await this.#http.call<object>({ ...source }, { path: "acks", body }))[0];
       });
+      consumer.onDelivery(event, event.framegateackid as string, this.#leases);
     } else if (event && matches(source.topic!, topic ?? event.framegatetopic)) {
       subscriber.onEvent(event, id!, subscriber.isBehind);
     } else if (control?.live) subscriber.isBehind = false;

@@ -1,9 +1,9 @@
 // A subscription's position, its state and its bounded queue of events, independent of the transport.
-import { asError, closedError, FramegateError, fromProblem } from "./error.js";
-import { KeyLocks } from "./keys.js";
+import { Consumer } from "./consumer.js";
+import { closedError, FramegateError, fromProblem } from "./error.js";
 import type { Link } from "./link.js";
 import { isCursor, isPattern, type Start, toStart } from "./positions.js";
-import { messageOf, type Outcome, sendOutcome, type Settle } from "./settlement.js";
+import { messageOf } from "./settlement.js";
 import type { Socket } from "./socket.js";
 import type { Backoff } from "./timers.js";
 import type { Need } from "./tokens.js";
@@ -19,8 +19,6 @@ import type {
 
 /** The number of events that may wait for the handler of a topic subscription. */
 export const WAITING_MAX = 256;
-/** A third of the server's lease, so that one late extension does no harm. */
-const EXTEND_EVERY_MS = 10_000;
 
 export interface Source extends Need {
   group?: string;
@@ -61,8 +59,9 @@ export class Subscriber implements Subscription {
   readonly wantsPresence: boolean;
   /** Whether it started at `last_per_topic`, and so needs the last values again if a reconnection loses events. */
   readonly wantsLastValues: boolean;
-  /** The number of unsettled events of a queue or group. Topic subscriptions have none. */
+  /** The number of unsettled events of a queue or group, without prefetching. Topic subscriptions have none. */
   readonly credit: number | undefined;
+  readonly consumer: Consumer | undefined;
   /** The token serial when the subscription joined its group. */
   since = 0;
   /** Where the next connection starts. It is ahead of `cursor` while events wait for the handler. */
@@ -76,14 +75,12 @@ export class Subscriber implements Subscription {
   readonly #handler: Handler;
   readonly #settings: Settings;
   readonly #endTypes: string[];
-  readonly #keys = new KeyLocks();
   /** The start cursor, until it is known whether its event has already ended the subscription. */
   #uncheckedStart?: string;
   readonly #onState: (error?: FramegateError) => void;
   #settleReady!: (error?: FramegateError) => void;
   #waiting: (() => Promise<void>)[] = [];
-  #running = 0;
-  #isClosing?: boolean;
+  #isRunning?: boolean;
   #hadLogin?: boolean;
   /** Whether the first `load` has been queued. */
   #hasLoaded?: boolean;
@@ -97,6 +94,16 @@ export class Subscriber implements Subscription {
     this.filter = settings.filter ? JSON.stringify([settings.filter].flat()) : undefined;
     this.wantsPresence = !!settings.onPresence;
     this.credit = settings.concurrency;
+    if (this.credit) {
+      this.consumer = new Consumer(settings, source.distribution === "ordered", {
+        run: (event, delivery) => this.#run(() => handler(event, delivery)),
+        onUnsettled: ({ id }, error) => {
+          const message = `event "${id}" may be delivered again: ${error.message}`;
+          if (!this.isEnded) settings.onError(this.#error(error.code, message, error));
+        },
+        onClosed: () => this.end(),
+      });
+    }
     this.from = toStart(settings.from ?? "latest");
     this.wantsLastValues = this.from === "last_per_topic";
     this.isBehind = this.from !== "latest";
@@ -117,10 +124,9 @@ export class Subscriber implements Subscription {
   }
 
   close(): void {
-    this.#isClosing = true;
     // The running handlers of a queue or group must still settle their events.
-    if (!this.credit || !this.#running) this.end();
-    else this.onClosing?.();
+    if (this.consumer?.close()) this.onClosing?.();
+    else this.end();
   }
 
   /** Ends the subscription at once, with the refusal that caused it. */
@@ -128,7 +134,7 @@ export class Subscriber implements Subscription {
     if (this.isEnded) return;
     const error = refusal && this.#error(refusal.code, refusal.message, refusal);
     this.state = "ended";
-    this.#isClosing = true;
+    this.consumer?.end();
     this.#waiting = [];
     this.#onSpace?.();
     this.#settleReady(error ?? closedError("subscription"));
@@ -158,14 +164,13 @@ export class Subscriber implements Subscription {
     if (this.isEnded) return;
     this.state = "down";
     this.isBehind = this.from !== "latest";
-    // The server delivers these again.
-    if (this.credit) this.#waiting = [];
+    this.consumer?.leave();
     this.#onState(error);
   }
 
   /** Returns a promise if the transport must wait before it accepts more events. */
   space(): Promise<void> | undefined {
-    if (this.credit || this.#waiting.length < WAITING_MAX) return;
+    if (this.#waiting.length < WAITING_MAX) return;
     return (this.#space ??= new Promise((resolve) => (this.#onSpace = resolve)));
   }
 
@@ -173,7 +178,7 @@ export class Subscriber implements Subscription {
   advance(cursor: string): void {
     if (this.isEnded) return;
     this.from = cursor;
-    if (!this.#running) this.cursor = cursor;
+    if (!this.#isRunning) this.cursor = cursor;
   }
 
   onEvent(event: CloudEvent, cursor: string, isReplayed: boolean, onHandled?: () => void): void {
@@ -194,56 +199,6 @@ export class Subscriber implements Subscription {
     this.#enqueueAt(cursor, async () => {
       if (onLoss || !load) await this.#run(onLoss ?? report);
       if (load) await this.#load();
-    });
-  }
-
-  onDelivery(event: CloudEvent, settle: Settle): void {
-    // The server leases only `credit` events at a time, so the lease of the oldest has ended.
-    if (this.#waiting.length >= this.credit!) this.#waiting.shift();
-    const key = this.source.distribution === "ordered" ? event.partitionkey : undefined;
-    const receivedAt = Date.now();
-    this.#enqueue(async () => {
-      const extender = setInterval(() => {
-        if (this.isEnded || outcome) clearInterval(extender);
-        else settle("extend").catch(() => {});
-      }, EXTEND_EVERY_MS);
-      let outcome: Promise<void> | undefined;
-      const release = key === undefined ? () => {} : await this.#keys.acquire(key, receivedAt, settle);
-      if (!release || this.#isClosing) {
-        release?.();
-        return clearInterval(extender);
-      }
-      const finish = (op: "ack" | "nack", options?: Outcome) => {
-        outcome ??= sendOutcome(settle, op, { ...options }, (member, reason) =>
-          this.#settings.warn(`the ${member} of "${event.jobid ?? event.id}" was not stored: ${reason}`),
-        );
-        // The handler need not await it: a failure is reported below.
-        outcome.catch(() => {});
-        return outcome;
-      };
-      const delivery: Delivery = {
-        ack: (options) => {
-          this.#settings.checkOptions("ack", options);
-          return finish("ack", options);
-        },
-        nack: (options) => {
-          this.#settings.checkOptions("nack", options);
-          return finish("nack", options);
-        },
-      };
-      const { result, error } = await this.#run(() => this.#handler(event, delivery));
-      release();
-      clearInterval(extender);
-      // A message without `jobid` gets its error too, because in a job queue it becomes a job when it fails.
-      const settled =
-        error === undefined
-          ? finish("ack", { result: event.jobid === undefined ? undefined : result })
-          : finish("nack", { delay: this.#settings.retryDelay, error });
-      await settled.catch((cause) => {
-        const error = asError(cause);
-        const message = `event "${event.id}" may be delivered again: ${error.message}`;
-        if (!this.isEnded) this.#settings.onError(this.#error(error.code, message, error));
-      });
     });
   }
 
@@ -291,21 +246,20 @@ export class Subscriber implements Subscription {
   }
 
   #enqueue(task: () => Promise<void>): void {
-    if (this.#isClosing) return;
+    if (this.isEnded) return;
     this.#waiting.push(task);
-    if (this.#running < (this.credit ?? 1)) void this.#work();
+    if (!this.#isRunning) void this.#work();
   }
 
   async #work(): Promise<void> {
-    this.#running++;
-    for (let task; !this.#isClosing && (task = this.#waiting.shift());) {
+    this.#isRunning = true;
+    for (let task; (task = this.#waiting.shift());) {
       this.#onSpace?.();
       this.#space = this.#onSpace = undefined;
       await task();
     }
-    this.#running--;
-    if (this.#isClosing) this.close();
-    else if (isCursor(this.from)) this.cursor = this.from;
+    this.#isRunning = false;
+    if (!this.isEnded && isCursor(this.from)) this.cursor = this.from;
   }
 
   /** Runs one of the application's callbacks, and returns its result or the message of its exception. */

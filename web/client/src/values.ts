@@ -12,8 +12,15 @@ export function checkName(name: unknown, expected = "a topic or queue name"): st
   throw invalid("name", name, expected);
 }
 
+/** The words of 64 ids, because each call of `getRandomValues` is slow. */
+const words = new Uint32Array(256);
+let usedWords = words.length;
+
 /** `crypto.randomUUID` exists only on secure pages, and React Native has no `crypto` at all. */
 export function randomId(): string {
-  const words = new Uint32Array(4);
-  return (globalThis.crypto?.getRandomValues(words) ?? words.map(() => Math.random() * 2 ** 32)).join("-");
+  if (usedWords === words.length) {
+    words.set(globalThis.crypto?.getRandomValues(words) ?? words.map(() => Math.random() * 2 ** 32));
+    usedWords = 0;
+  }
+  return words.subarray(usedWords, (usedWords += 4)).join("-");
 }

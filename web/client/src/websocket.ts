@@ -1,6 +1,7 @@
 // Subscriptions over one WebSocket, which is open while there are any.
 import { asError, fromProblem, isDenial, networkError } from "./error.js";
 import type { Http } from "./http.js";
+import { Leases } from "./leases.js";
 import { isCursor, isPattern } from "./positions.js";
 import { type Message, Socket, type SocketConstructor } from "./socket.js";
 import { type Subscriber, type Transport, WAITING_MAX } from "./subscriber.js";
@@ -46,6 +47,7 @@ export class WebSocketTransport implements Transport {
     const sub = this.#names.get(subscriber)!;
     const socket = this.#socket;
     this.#names.delete(subscriber);
+    subscriber.consumer?.leave();
     if (socket?.listeners.delete(sub)) socket.send({ op: "unsubscribe", sub });
     // The socket stays open if the last subscription is replaced at once.
     queueMicrotask(() => this.#names.size || this.#socket?.close());
@@ -158,11 +160,20 @@ export class WebSocketTransport implements Transport {
 
   #listener(socket: Socket, subscriber: Subscriber, sub: string): (message: Message) => void {
     let handled = 0;
+    const { consumer } = subscriber;
+    const leases =
+      consumer &&
+      new Leases(
+        (op, ackIds, details) => socket.call({ ...details, op, sub, ackIds }),
+        (count) => socket.call({ op: "prefetch", sub, count }),
+      );
+    // Otherwise each ack would bring an event that is not handled, and that uses an attempt.
+    if (consumer) subscriber.onClosing = () => void socket.call({ op: "pause", sub }).catch(() => {});
     return (message) => {
       const { op, code, cursor, event, ackId } = message;
-      if (op === "event" && subscriber.credit) {
+      if (op === "event" && leases) {
         event.framegateattempt = message.attempt;
-        subscriber.onDelivery(event, (op, details) => socket.call({ ...details, op, sub, ackIds: [ackId] }));
+        consumer.onDelivery(event, ackId, leases);
       } else if (op === "event") {
         const onHandled = () => ++handled % ACK_EVERY || socket.send({ op: "ack", sub, upTo: cursor });
         subscriber.onEvent(event, cursor, !!message.replayed, onHandled);
