@@ -27,6 +27,8 @@ import { checkSubscriptions, checkUnknownKey } from "./subscriptions.mjs";
 import { checkTutorial } from "./tutorial.mjs";
 
 const [home, root] = process.argv.slice(2);
+// Each server stops at the exit.
+process.setMaxListeners(20);
 const site = await Site.open();
 const settings = `
   [http]
