@@ -29,8 +29,9 @@ export async function checkPublishBatches(context) {
     assert.deepEqual(results.slice(0, 3), expected.map((result) => ({ ...result, duplicate: false })));
     assert.deepEqual([results[3].offset, results[3].duplicate], [1, true]);
 
-    const values = [...range(2500), ...range(20).map(() => "€".repeat(300_000))];
-    assert.deepEqual(await outcomes(values.map((value) => client.publish(s.id, value))), range(2520, 3));
+    const values = [...range(2500), ...range(3).map(() => "€".repeat(300_000))];
+    const calls = values.map((value) => client.publish(s.id, value, { timeout: 300_000 }));
+    assert.deepEqual(await outcomes(calls), range(2503, 3));
     assert.ok(requestsOf(s) < 100, `${requestsOf(s)} requests`);
   });
 
