@@ -1,28 +1,44 @@
-//! Centrifugo as a peer, with its memory engine, unidirectional transports, and neither history nor credentials.
+//! Centrifugo as a peer, with its memory engine.
 
 use std::fs;
 use std::io;
 use std::process::{Command, Stdio};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
+use crate::certificate::Certificate;
 use crate::pubsub::Transport;
 use crate::servers::{Server, free_port, poll_until};
 use crate::subscriber::{Handshake, text_message, upgrade};
 use crate::tools::tool_path;
 
+/// Starts it with unidirectional transports, and neither history nor credentials.
 pub(crate) fn start() -> io::Result<Server> {
-    let home = tempfile::tempdir()?;
-    let port = free_port()?;
-    let config = json!({
-        "http_server": {"address": "127.0.0.1", "port": port},
-        "http_api": {"insecure": true},
+    start_with(json!({
         "client": {"insecure": true},
         "uni_sse": {"enabled": true},
         "uni_websocket": {"enabled": true},
-        "usage_stats": {"disabled": true},
-        "log": {"level": "error"},
-    });
+    }))
+}
+
+/// Starts it with TLS, JWTs that are signed with `secret`, and a history from which clients recover.
+pub(crate) fn start_with_recovery(certificate: &Certificate, secret: &str) -> io::Result<Server> {
+    let channels = json!({"allow_subscribe_for_client": true, "force_recovery": true, "history_size": 100, "history_ttl": "600s"});
+    start_with(json!({
+        "http_server": {"tls": {"enabled": true, "cert_pem": certificate.file, "key_pem": certificate.key_file}},
+        "client": {"token": {"hmac_secret_key": secret}},
+        "channel": {"without_namespace": channels},
+    }))
+}
+
+fn start_with(mut config: Value) -> io::Result<Server> {
+    let home = tempfile::tempdir()?;
+    let port = free_port()?;
+    config["http_server"]["address"] = json!("127.0.0.1");
+    config["http_server"]["port"] = json!(port);
+    config["http_api"] = json!({"insecure": true});
+    config["usage_stats"] = json!({"disabled": true});
+    config["log"] = json!({"level": "error"});
     let path = home.path().join("config.json");
     fs::write(&path, config.to_string())?;
     let child = Command::new(tool_path("centrifugo", "centrifugo")?)

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use crate::load::bodies;
+use crate::load::{Filler, body_bytes, set_body_bytes};
 use crate::options::Options;
 use crate::publisher::{Pace, Progress, Publisher, read_response};
 use crate::pubsub::{Format, ServerKind, Transport};
@@ -27,6 +27,8 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(90);
 /// Bounds on the events that a saturated run prepares. The run ends early if a server exceeds them.
 const DELIVERIES_PER_SECOND_MAX: u64 = 10_000_000;
 const EVENTS_MAX: u64 = 1_000_000;
+/// Bounds the memory of the prepared bodies, and the server's disk use.
+const BODIES_BYTES_MAX: u64 = 512 << 20;
 const TOPIC: &str = "bench";
 /// Growth of the resident memory per subscriber: once all are connected, and at its peak during the run.
 const IDLE_KIB: &str = "idle_kib_per_connection";
@@ -49,6 +51,10 @@ struct Workload {
     subscribers: u64,
     pace: Pace,
     setup: Setup,
+    body_bytes: usize,
+    filler: Filler,
+    /// Replaces the usual target for the CPU time relative to nchan's.
+    cpu_target: Option<f64>,
 }
 
 impl Workload {
@@ -63,7 +69,17 @@ impl Workload {
             Pace::Window(window) => format!("{protocols} {subscribers} subscribers, window {window}"),
             Pace::PerSecond(rate) => format!("{protocols} {subscribers} subscribers, {rate} events/s"),
         };
-        Self { name, source, transport, subscribers, pace, setup: Setup::Anonymous }
+        Self {
+            name,
+            source,
+            transport,
+            subscribers,
+            pace,
+            setup: Setup::Anonymous,
+            body_bytes: body_bytes(),
+            filler: Filler::Padding,
+            cpu_target: None,
+        }
     }
 
     fn with(self, setup: Setup) -> Self {
@@ -71,11 +87,23 @@ impl Workload {
         Self { name: format!("{}, {label}", self.name), setup, ..self }
     }
 
+    fn with_body(self, label: &str, body_bytes: usize, filler: Filler) -> Self {
+        Self { name: format!("{}, {label}", self.name), body_bytes, filler, ..self }
+    }
+
+    fn with_cpu_target(self, ratio: f64) -> Self {
+        Self { cpu_target: Some(ratio), ..self }
+    }
+
+    fn format(&self) -> Format {
+        if self.filler == Filler::NestedJson { Format::Json } else { Format::Text }
+    }
+
     fn targets(&self, peer: &str) -> RatioTargets {
         let none = RatioTargets::NONE;
         match (peer, self.subscribers, self.setup) {
-            ("nchan", 1, _) => none.cpu(2.0),
-            ("nchan", ..) => none.cpu(0.9),
+            ("nchan", 1, _) => none.cpu(self.cpu_target.unwrap_or(2.0)),
+            ("nchan", ..) => none.cpu(self.cpu_target.unwrap_or(0.9)),
             ("centrifugo", 1, Setup::Ephemeral) => none.cpu(0.8).p50(0.8),
             _ => none,
         }
@@ -99,8 +127,30 @@ pub(crate) fn run(runtime: &Runtime, transport: Transport, options: &Options) ->
         let lone = |setup| workload(1, Pace::PerSecond(500)).with(setup);
         workloads.extend([Setup::Anonymous, Setup::Ephemeral, Setup::Traced].map(lone));
         workloads.push(workload(100, saturated).with(Setup::SyncInterval));
+        if options.body_bytes.is_none() && options.peer.as_deref().is_none_or(|peer| peer == "nchan") {
+            workloads.extend(nchan_workloads(transport, if options.quick { 100 } else { 1000 }));
+        }
     }
     run_workloads(runtime, options, &kinds, &workloads)
+}
+
+/// Returns the workloads with large events, compression or TLS, whose only peer is nchan.
+fn nchan_workloads(transport: Transport, many: u64) -> Vec<Workload> {
+    let workload = |size| Workload::new(Source::Http, transport, size, Pace::Window(1));
+    let large = |label, bytes| workload(10).with_body(label, bytes, Filler::Padding).with_cpu_target(1.0);
+    let mut workloads = vec![large("64 KiB", 64 << 10), large("1 MB", 1_000_000)];
+    match transport {
+        Transport::Sse => workloads.push(workload(many).with(Setup::Http2).with_cpu_target(1.0)),
+        Transport::WebSocket => workloads.extend([
+            workload(1).with_body("nested JSON", 64 << 10, Filler::NestedJson),
+            workload(many)
+                .with(Setup::Compressed)
+                .with_body("4 KiB", 4096, Filler::Words)
+                .with_cpu_target(1.2),
+            workload(many).with(Setup::Https),
+        ]),
+    }
+    workloads
 }
 
 /// Publishes over AMQP to WebSocket subscribers. No peer connects these two protocols.
@@ -153,6 +203,7 @@ fn run_workloads(
         workloads,
         |workload| &workload.name,
         |workload| {
+            set_body_bytes(workload.body_bytes);
             let (ours, peers) = workload.setup.alternate(options, &workload.name, kinds, |target| {
                 let handshake = target.handshake(workload.transport, TOPIC);
                 let run = measure(target, &target.server.http, handshake, workload, options.duration(5));
@@ -183,9 +234,11 @@ async fn measure(
         Pace::Window(_) => DELIVERIES_PER_SECOND_MAX / subscribers,
         Pace::PerSecond(rate) => u64::from(rate),
     };
-    let events_max = (events_per_second * duration.as_secs()).min(EVENTS_MAX);
+    let events_max = (events_per_second * duration.as_secs())
+        .min(EVENTS_MAX)
+        .min(BODIES_BYTES_MAX / workload.body_bytes as u64);
     let progress = Arc::new(Progress::new(subscribers, events_max));
-    let bodies = bodies(events_max);
+    let bodies = workload.filler.bodies(events_max, workload.format().text_bytes());
     let handshake = Arc::new(handshake);
     let empty_kib = server.tree().rss_kib();
     let mut readers = JoinSet::new();
@@ -202,7 +255,7 @@ async fn measure(
         wait_for_nchan_subscribers(&server.http, subscribers).await?;
     }
     let mut publisher = match workload.source {
-        Source::Http => Publisher::http(&server.http, target.post(TOPIC, Format::Text)).await?,
+        Source::Http => Publisher::http(&server.http, target.post(TOPIC, workload.format())).await?,
         Source::Amqp => Publisher::amqp(&server.amqp, TOPIC).await?,
     };
     let idle_kib = server.tree().rss_kib();

@@ -15,7 +15,7 @@ pub(crate) fn body_bytes() -> usize {
     BODY_BYTES.load(Ordering::Relaxed)
 }
 
-/// Applies `--body-bytes`, before any workload starts.
+/// Applies `--body-bytes` or a workload's own size, before its clients start.
 pub(crate) fn set_body_bytes(bytes: usize) {
     BODY_BYTES.store(bytes, Ordering::Relaxed);
 }
@@ -31,6 +31,51 @@ pub(crate) fn body(number: u64) -> Body {
 /// Generates all bodies up front, so that their cost is not measured.
 pub(crate) fn bodies(count: u64) -> Arc<Vec<Body>> {
     Arc::new((0..count).map(body).collect())
+}
+
+/// What follows the number in a body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Filler {
+    /// One repeated letter.
+    Padding,
+    /// Words and numbers, which compress about as well as ordinary data.
+    Words,
+    /// Members with nested objects. The body starts and ends within a string of the enclosing object.
+    NestedJson,
+}
+
+impl Filler {
+    /// Like [`bodies`], with `len` bytes each.
+    pub(crate) fn bodies(self, count: u64, len: usize) -> Arc<Vec<Body>> {
+        const WORDS: [&str; 7] = ["order", "customer", "price", "shipped", "warehouse", "invoice", "teapot"];
+        let body = |number: u64| {
+            let mut text = format!("EVT{number:010}");
+            let mut values = (number..).map(|index| (index * 2_654_435_761 % 100_003) as usize);
+            let mut fill = |text: &mut String, item: fn(&str, usize) -> String| {
+                // The margin fits the last item and the end.
+                while let Some(value) = values.next().filter(|_| text.len() + 128 < len) {
+                    text.push_str(&item(WORDS[value % WORDS.len()], value));
+                }
+            };
+            match self {
+                Self::Padding => {}
+                Self::Words => fill(&mut text, |word, value| format!(" {word} {value}")),
+                Self::NestedJson => {
+                    text.push_str(r#"","items":["#);
+                    fill(&mut text, |word, value| {
+                        format!(
+                            r#"{{"id":{value},"tags":["{word}"],"stock":{{"price":{value}.5,"open":true}}}},"#
+                        )
+                    });
+                    text.push_str(r#"null],"end":""#);
+                }
+            }
+            let mut body = text.into_bytes();
+            body.resize(len, b'x');
+            body
+        };
+        Arc::new((0..count).map(body).collect())
+    }
 }
 
 /// Verifies the bodies in an arbitrarily fragmented byte stream, without copying it.
@@ -78,7 +123,8 @@ impl BodyVerifier {
                 continue;
             }
             let expected = self.bodies.get(self.next as usize).map(|body| &body[self.matched..]);
-            let len = rest.len().min(body_bytes() - self.matched);
+            let missing = expected.map_or(0, <[u8]>::len);
+            let len = rest.len().min(missing);
             if expected.is_none_or(|expected| expected[..len] != rest[..len]) {
                 return Err(io::Error::other(format!(
                     "message {} is missing, duplicated, corrupt or out of order",
@@ -87,7 +133,7 @@ impl BodyVerifier {
             }
             self.matched += len;
             rest = &rest[len..];
-            if self.matched == body_bytes() {
+            if len == missing {
                 on_body(self.next);
                 self.next += 1;
                 self.matched = 0;

@@ -11,6 +11,7 @@ mod cluster;
 mod depth;
 mod eventmesh;
 mod fanout;
+mod frames;
 mod gateways;
 mod growth;
 mod http;
@@ -29,6 +30,7 @@ mod publisher;
 mod pubsub;
 mod pusher;
 mod rabbitmq;
+mod reconnect;
 mod report;
 mod runner;
 mod scaling;
@@ -46,7 +48,7 @@ use pubsub::Transport;
 
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINARY]... [--quick] \
     [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N] [--body-bytes N]\n\
-    groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws pusher http a2a-stream client messagex \
+    groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws reconnect pusher http a2a-stream client messagex \
     eventmesh mqtt simple stomp cluster gateways kafka depth recover compact idle jobs \
     growth ordered scaling scrape problems topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan centrifugo null bunqueue mosquitto";
@@ -69,6 +71,7 @@ fn main() -> ExitCode {
     let result = match group.as_str() {
         "sse" => fanout::run(&runtime, Transport::Sse, &options),
         "ws" => fanout::run(&runtime, Transport::WebSocket, &options),
+        "reconnect" => reconnect::run(&runtime, &options),
         "pusher" => fanout::pusher(&runtime, &options),
         "a2a-stream" => a2a_stream::run(&runtime, &options),
         "client" => runtime.block_on(client::run(options.quick)),

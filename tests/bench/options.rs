@@ -109,13 +109,14 @@ impl Options {
                 "invalid --seconds {seconds}: expected 1 to {SECONDS_MAX} for the group {group}"
             ));
         }
-        let alternates = group == "idle" || (is_timed && !["messagex", "pusher"].contains(&group.as_str()));
+        let alternates = ["idle", "reconnect"].contains(&group.as_str())
+            || (is_timed && !["messagex", "pusher"].contains(&group.as_str()));
         if !options.baselines.is_empty() && !alternates {
             return Err(format!("the group {group} does not take --baseline"));
         }
         if options.runs.is_some()
             && !is_timed
-            && !["cluster", "kafka", "ordered", "scaling", "stomp"].contains(&group.as_str())
+            && !["cluster", "kafka", "ordered", "reconnect", "scaling", "stomp"].contains(&group.as_str())
         {
             return Err(format!("the group {group} does not take --runs"));
         }

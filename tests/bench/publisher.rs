@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
@@ -188,7 +188,10 @@ impl Publisher {
 }
 
 /// Reads a response with a `Content-Length` and returns its body. Fails unless the status is a success.
-pub(crate) async fn read_response(socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<String> {
+pub(crate) async fn read_response(
+    socket: &mut (impl AsyncRead + Unpin),
+    buffer: &mut Vec<u8>,
+) -> io::Result<String> {
     buffer.clear();
     loop {
         if socket.read_buf(buffer).await? == 0 {

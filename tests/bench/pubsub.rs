@@ -66,7 +66,7 @@ impl ServerKind {
     pub(crate) fn start(self, environment: &[(&str, &str)]) -> io::Result<Server> {
         let server = match self {
             Self::Framegate(binary) => binary.start(environment),
-            Self::Nchan => Server::nchan(),
+            Self::Nchan => Server::nchan(None, false),
             Self::Centrifugo => centrifugo::start(),
             Self::Null => Server::null(),
         }?;

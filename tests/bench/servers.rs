@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::certificate::Certificate;
+use crate::load::body_bytes;
 use crate::process::ProcessTree;
 use crate::rabbitmq::PortMapper;
 use crate::report::Measurement;
@@ -17,6 +19,7 @@ use crate::tools::tool_path;
 /// Names of the data directory and the ports file.
 const DATA_DIR: &str = "data";
 const PORTS_FILE: &str = "ports";
+const NCHAN_BUFFER_BYTES: usize = 32 << 20;
 
 /// A build of framegate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,20 +160,30 @@ impl Server {
         })
     }
 
-    /// Starts nginx with nchan and two workers.
-    pub(crate) fn nchan() -> io::Result<Self> {
+    /// Starts nginx with nchan and two workers. It offers TLS and HTTP/2 if it has a certificate.
+    pub(crate) fn nchan(certificate: Option<&Certificate>, compresses: bool) -> io::Result<Self> {
         let module = tool_path("nchan", "usr/lib/nginx/modules/ngx_nchan_module.so")?;
         let module = module.display();
         let home = tempfile::tempdir()?;
         let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let dir = home.path().display();
+        let tls = certificate.map_or(String::new(), |Certificate { file, key_file, .. }| {
+            format!(
+                " ssl http2; ssl_protocols TLSv1.3; ssl_certificate {file}; ssl_certificate_key {key_file}"
+            )
+        });
+        let deflate = if compresses { "on" } else { "off" };
+        // The buffered messages must fit into nchan's shared memory, and a body must not go to a file.
+        let buffer_length = (NCHAN_BUFFER_BYTES / body_bytes()).min(1000);
+        let body_buffer_bytes = (2 * body_bytes()).max(16 * 1024);
         let config = format!(
             "load_module {module};\ndaemon off;\npid {dir}/pid;\nerror_log {dir}/error.log;\nworker_processes 2;\n\
              worker_rlimit_nofile 65536;\nevents {{ worker_connections 16384; }}\n\
              http {{ access_log off; client_body_temp_path {dir}/body; proxy_temp_path {dir}/proxy;\n\
              fastcgi_temp_path {dir}/fastcgi; uwsgi_temp_path {dir}/uwsgi; scgi_temp_path {dir}/scgi;\n\
-             keepalive_requests 1000000;\nserver {{ listen 127.0.0.1:{port} backlog=8192;\n\
-             location = /pub {{ nchan_publisher http; nchan_channel_id $arg_id; nchan_message_buffer_length 1000;\n\
+             keepalive_requests 1000000;\nserver {{ listen 127.0.0.1:{port} backlog=8192{tls};\n\
+             location = /pub {{ nchan_publisher http; nchan_channel_id $arg_id; nchan_message_buffer_length {buffer_length};\n\
+             client_body_buffer_size {body_buffer_bytes}; nchan_deflate_message_for_websocket {deflate};\n\
              nchan_message_timeout 60s; }}\n\
              location = /sub {{ nchan_subscriber eventsource websocket; nchan_channel_id $arg_id;\n\
              nchan_subscriber_first_message newest; }} }} }}\n"

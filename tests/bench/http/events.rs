@@ -51,7 +51,7 @@ pub(super) async fn measure(
         let subscriptions = stream::iter(0..topics).map(async |number| {
             let handshake = target.handshake(transport, &topic(number));
             let mut socket = handshake.connect(&server.http).await?;
-            handshake.subscribe(&mut socket).await.map(|()| socket)
+            handshake.subscribe(&mut socket).await.map(|_| socket)
         });
         let sockets: Vec<TcpStream> = subscriptions.buffered(CONNECTING_MAX as usize).try_collect().await?;
         for (topic, socket) in (0..).zip(sockets) {

@@ -2,7 +2,7 @@
 
 mod collector;
 mod login;
-mod tls;
+pub(crate) mod tls;
 
 use std::io;
 
@@ -17,12 +17,12 @@ use crate::pubsub::{Format, Post, ServerKind, Transport};
 use crate::report::{Measurement, Runs};
 use crate::runner::alternate;
 use crate::servers::{Binary, Server};
-use crate::subscriber::Handshake;
+use crate::subscriber::{DEFLATE_OFFER, Handshake};
 use collector::Collector;
 
 const SAMPLED: &str = "traceparent: 00-5d1c0e7a93b24f68a1c47e02b9d6f835-7e41a09c3b5d26f8-01\r\n";
 
-/// How framegate is configured and used. Peers always run as `Anonymous`.
+/// How framegate is configured and used. Peers run as `Anonymous`, unless a variant names nchan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setup {
     /// Stored events, without credentials.
@@ -38,6 +38,12 @@ pub(crate) enum Setup {
     Traced,
     /// Every event is validated against a JSON Schema.
     Schema,
+    /// `permessage-deflate`, also in nchan.
+    Compressed,
+    /// TLS, also in nchan.
+    Https,
+    /// Like `Https`, with event streams over HTTP/2.
+    Http2,
 }
 
 impl Setup {
@@ -51,6 +57,9 @@ impl Setup {
             Self::Tls => "tls",
             Self::Traced => "traced",
             Self::Schema => "schema",
+            Self::Compressed => "compressed",
+            Self::Https => "https",
+            Self::Http2 => "http2",
         }
     }
 
@@ -91,7 +100,19 @@ impl Setup {
         let (server, headers) = match (kind, self) {
             (ServerKind::Framegate(binary), Self::StoredToken) => login::stored_token(binary, start(&[])?)?,
             (ServerKind::Framegate(binary), Self::Jwt) => login::jwt(binary, start)?,
-            (ServerKind::Framegate(_), Self::Tls) => (tls::behind_tunnel(&runtime, start)?, String::new()),
+            (ServerKind::Framegate(_), Self::Tls | Self::Https | Self::Http2) => (
+                tls::behind_tunnel(&runtime, |certificate| start(&tls::environment(certificate)))?,
+                String::new(),
+            ),
+            (ServerKind::Nchan, Self::Https | Self::Http2) => (
+                tls::behind_tunnel(&runtime, |certificate| Server::nchan(Some(certificate), false))?,
+                String::new(),
+            ),
+            (ServerKind::Framegate(_), Self::Compressed) => {
+                let setting = ("FRAMEGATE_PROTOCOLS__CLOUDEVENTS__WEBSOCKET_COMPRESSION", "true");
+                (start(&[setting])?, DEFLATE_OFFER.to_owned())
+            }
+            (ServerKind::Nchan, Self::Compressed) => (Server::nchan(None, true)?, DEFLATE_OFFER.to_owned()),
             (ServerKind::Framegate(_), Self::Traced) => {
                 let url = collector.insert(Collector::start(&runtime)?).url.as_str();
                 (start(&[("OTEL_EXPORTER_OTLP_ENDPOINT", url)])?, SAMPLED.to_owned())
@@ -126,7 +147,12 @@ impl Target {
     }
 
     pub(crate) fn handshake(&self, transport: Transport, topic: &str) -> Handshake {
-        self.kind.handshake(transport, topic, &self.headers)
+        let handshake = self.kind.handshake(transport, topic, &self.headers);
+        match (self.setup, self.kind) {
+            (Setup::Http2, ServerKind::Nchan) => handshake.over_http2(": hi"),
+            (Setup::Http2, _) => handshake.over_http2("retry:"),
+            _ => handshake,
+        }
     }
 }
 
