@@ -200,7 +200,8 @@ fn server_config(
         // A resumed session does not verify its certificate again, and can be renewed after that has expired.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-    } else if let Some(previous) = previous.filter(|old| old.chain == chain) {
+    } else if let Some(previous) = previous.filter(|old| old.chain == chain && old.server.ticketer.enabled())
+    {
         config.ticketer = Arc::clone(&previous.server.ticketer);
     } else {
         config.ticketer = Ticketer::new().map_err(|error| {
