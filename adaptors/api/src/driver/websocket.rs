@@ -413,7 +413,7 @@ where
                 }
                 (Chunk::Bytes(bytes), _) => self.open_packet.push(bytes),
                 (Chunk::EndPacket, format) => {
-                    self.end_packet(format.and_then(ChunkFormat::message), shared.take())
+                    self.end_packet(format.and_then(ChunkFormat::message), shared.take());
                 }
             }
         }

@@ -94,9 +94,9 @@ impl Concurrency {
             return;
         }
         if round.refused * REFUSED_ONE_IN > answers {
-            self.back_off(in_flight)
+            self.back_off(in_flight);
         } else {
-            self.adapt(in_flight)
+            self.adapt(in_flight);
         }
     }
 
