@@ -20,7 +20,7 @@ use crate::centrifugo;
 use crate::certificate::Certificate;
 use crate::fanout::CONNECTING_MAX;
 use crate::frames::Frames;
-use crate::load::{Body, BodyVerifier, bodies};
+use crate::load::{Body, BodyVerifier, MARKER, bodies};
 use crate::options::Options;
 use crate::publisher::read_response;
 use crate::pubsub::ServerKind;
@@ -157,8 +157,15 @@ impl Client {
     async fn catch_up(self, bodies: Arc<Vec<Body>>) -> io::Result<TlsStream<TcpStream>> {
         let (mut socket, mut frames) = self.subscribe().await?;
         let mut verifier = BodyVerifier::new(bodies);
+        // Centrifugo's epoch is random letters, which may look like the start of a body.
+        let is_confusing = |epoch: &&str| epoch.as_bytes().windows(MARKER.len()).any(|part| part == MARKER);
+        let confusing_epoch = self.position["epoch"].as_str().filter(is_confusing);
         while !verifier.done() {
-            verifier.feed(&frames.next(&mut socket).await?.1, |_| {})?;
+            let (_, mut payload) = frames.next(&mut socket).await?;
+            if let Some(epoch) = confusing_epoch {
+                payload = String::from_utf8_lossy(&payload).replace(epoch, "").into_bytes();
+            }
+            verifier.feed(&payload, |_| {})?;
         }
         Ok(socket)
     }
