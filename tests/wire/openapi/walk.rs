@@ -181,6 +181,11 @@ impl Server {
         for list in lists.split_whitespace() {
             state.insert(list.to_owned(), admin.get(&format!("/{list}")));
         }
+        // A webhook's sender leaves its group by itself, some time after its last delivery.
+        let groups = state["groups"]["groups"].as_array_mut().expect("groups");
+        for group in groups.iter_mut().filter(|group| text(&group["name"]).starts_with("webhook-")) {
+            group["members"].take();
+        }
         for path in ["queues/q", "queues/leased", "topics/t"] {
             state.insert(path.to_owned(), admin.get(&format!("/{path}/messages")));
         }
