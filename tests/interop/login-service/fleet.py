@@ -15,6 +15,7 @@ ACCEPTED = b"\x20\x02\x00\x00"
 class Service:
     def __init__(self):
         self.requests = self.running = self.most_running = 0
+        self.was_full = asyncio.Event()
 
     async def serve(self, reader, writer):
         try:
@@ -24,6 +25,10 @@ class Service:
                 self.requests += 1
                 self.running += 1
                 self.most_running = max(self.most_running, self.running)
+                # On a busy machine, the server would not reach its limit within the time of one answer.
+                if self.running >= REQUESTS_MAX:
+                    self.was_full.set()
+                await self.was_full.wait()
                 await asyncio.sleep(0.05)
                 self.running -= 1
                 writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
