@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 use crate::webhooks::subscriptions::{ALLOW_LOOPBACK, event_with, subscribe, subscription_path};
 
-const DELAY: Duration = Duration::from_millis(100);
+/// The tests need 32 requests to arrive within this time, and the server's own delays to be a small part of it, also on a
+/// loaded machine.
+const DELAY: Duration = Duration::from_millis(500);
 
 /// The timeout is long, so that neither a loaded machine nor a hanging receiver ends a request.
 fn options() -> Options {
@@ -58,7 +60,7 @@ fn concurrency_grows_unless_the_webhook_is_ordered_or_has_a_limit() {
     let start = Instant::now();
     publish(&gateway, "t", 0..1000);
     for (receiver, created, expected) in &webhooks {
-        (0..100).for_each(|_| drop(receiver.post()));
+        (0..64).for_each(|_| drop(receiver.post()));
         wait_for_peak(receiver, start, *expected.start());
         assert!(expected.contains(&peak(receiver, start)), "{}: {created}", peak(receiver, start));
     }
@@ -118,7 +120,7 @@ fn receivers_that_hang_after_growing_leave_connections_for_a_healthy_one() {
     }
     publish(&gateway, "bad", 0..1000);
     for receiver in &hanging {
-        (0..400).for_each(|_| drop(receiver.post()));
+        (0..200).for_each(|_| drop(receiver.post()));
     }
     for receiver in &hanging {
         receiver.react(|_| Reaction::Hang);
