@@ -43,6 +43,28 @@ fn a_refused_change_leaves_the_route_running() {
 }
 
 #[test]
+fn concurrent_changes_do_not_undo_each_other() {
+    let gateway = Gateway::start();
+    let admin = gateway.admin();
+    admin.post("/routes", json!({"name": "r", "from": "queue:a", "to": "queue:b"}));
+    for round in 0..20 {
+        let changes = [("to", format!("queue:b{round}")), ("filter", format!("type = 't{round}'"))];
+        let statuses = std::thread::scope(|scope| {
+            let requests = changes.each_ref().map(|(member, value)| {
+                let admin = admin.clone();
+                scope.spawn(move || admin.call("PATCH /routes/r", &json!({*member: value})).0)
+            });
+            requests.map(|request| request.join().expect("a response"))
+        });
+        assert!(matches!(statuses, [200, 200 | 409] | [409, 200]), "{statuses:?}");
+        let route = admin.get("/routes/r");
+        for ((member, value), status) in changes.iter().zip(statuses) {
+            assert_eq!(route[member] == *value, status == 200, "{member}: {status} {route}");
+        }
+    }
+}
+
+#[test]
 fn a_changed_relay_keeps_the_password_of_its_url() {
     let gateway = Gateway::start();
     let remote = Gateway::start();

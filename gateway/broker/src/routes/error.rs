@@ -28,6 +28,9 @@ pub enum RouteError {
     /// The route with this name cannot be deleted at run time.
     #[error("route {0:?} is defined in the configuration; remove it there")]
     Configured(String),
+    /// Another request has changed or deleted the route with this name.
+    #[error("route {0:?} was changed by another request; read it, and try again")]
+    Changed(String),
     /// The broker refused an operation.
     #[error(transparent)]
     Broker(#[from] BrokerError),

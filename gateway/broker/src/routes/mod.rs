@@ -251,7 +251,8 @@ impl Routes {
     /// Replaces a route with one of the same name, as [`Self::put_all`] does.
     ///
     /// # Errors
-    /// Fails unless `principal` may delete the old route and [add](Self::add) the new one. The old route then goes on.
+    /// Fails unless `principal` may delete the old route and [add](Self::add) the new one, or if the route is no longer
+    /// as in `old`. The route then goes on as it is.
     pub async fn replace(
         &self,
         principal: &Principal,
@@ -266,7 +267,8 @@ impl Routes {
             return Err(RouteError::Configured(old.spec.name()));
         }
         self.check(principal, &spec)?;
-        self.put_all(&Name::new(spec.vhost())?, &[spec]).await
+        let specs = Box::new([old.spec.clone(), spec.normalized()]);
+        self.call(principal, &Name::new(spec.vhost())?, |reply| Command::Replace(specs, reply)).await
     }
 
     fn check(&self, principal: &Principal, spec: &RouteSpec) -> Result<(), RouteError> {

@@ -47,6 +47,8 @@ pub(super) enum Command {
     Readers(Responder<Vec<QueueReader>>),
     /// Makes the configured routes equal to these, which have been normalized.
     Reconcile(Vec<RouteSpec>, RouteOrigin, Responder<()>),
+    /// Replaces the first route with the second, unless another change has come first.
+    Replace(Box<[RouteSpec; 2]>, Responder<()>),
     /// Starts the routes that [`Startup::is_held`] has held back.
     Release(Responder<()>),
     /// Stops the routes and keeps their definitions. The sender is dropped once they have stopped.
@@ -193,6 +195,7 @@ impl Supervisor {
                     Command::Reconcile(specs, origin, reply) => {
                         drop(reply.send(self.reconcile(specs, origin).await));
                     }
+                    Command::Replace(specs, reply) => drop(reply.send(self.replace(*specs).await)),
                     Command::Release(reply) => drop(reply.send(self.release().await)),
                     Command::Stop(_stopped) => {
                         while let Some((_, route)) = self.routes.pop_first() {
@@ -277,6 +280,13 @@ impl Supervisor {
             }
         }
         result
+    }
+
+    async fn replace(&mut self, [old, new]: [RouteSpec; 2]) -> Result<(), RouteError> {
+        if !self.active.borrow().contains(&old) {
+            return Err(RouteError::Changed(old.name()));
+        }
+        self.reconcile(vec![new], RouteOrigin::Api).await
     }
 
     /// Starts a stored route. If clients have changed its endpoints, the route may be blocked, but startup
