@@ -216,19 +216,46 @@ pub(super) fn decode(
 
 /// Decodes the extras of an envelope that has no sequence number, skipping its route.
 pub(super) fn decode_extras_only(f: &mut Fields<'_>, flags: u8) -> Result<Extras, DecodeError> {
-    let time_ms = f.varint("time")?;
-    if flags & ROUTE != 0 {
-        f.text("exchange")?;
-        for _ in 0..f.varint("routing key count")? {
-            f.text("key")?;
-        }
-    }
+    let time_ms = skip_to_extras(f, flags)?;
     if flags & EXTRAS != 0 { decode_extras(f, time_ms) } else { Ok(Extras::default()) }
 }
 
-fn decode_extras(f: &mut Fields<'_>, time_ms: u64) -> Result<Extras, DecodeError> {
+/// Decodes only the count of the first death, of an envelope that has no sequence number.
+pub(super) fn decode_first_death_count(f: &mut Fields<'_>, flags: u8) -> Result<Option<u64>, DecodeError> {
+    skip_to_extras(f, flags)?;
+    let mask = if flags & EXTRAS != 0 { f.byte("field mask")? } else { 0 };
+    if mask & 64 == 0 {
+        return Ok(None);
+    }
+    decode_fields_before_deaths(f, mask)?;
+    f.varint("dead-letter history length")?;
+    skip_text(f, "queue")?;
+    f.byte("reason")?;
+    skip_route(f)?;
+    f.varint("count").map(Some)
+}
+
+/// Returns the envelope's time.
+fn skip_to_extras(f: &mut Fields<'_>, flags: u8) -> Result<u64, DecodeError> {
+    let time_ms = f.varint("time")?;
+    if flags & ROUTE != 0 {
+        skip_route(f)?;
+    }
+    Ok(time_ms)
+}
+
+fn skip_route(f: &mut Fields<'_>) -> Result<(), DecodeError> {
+    skip_text(f, "exchange")?;
+    (0..f.varint("routing key count")?).try_for_each(|_| skip_text(f, "key"))
+}
+
+fn skip_text(f: &mut Fields<'_>, field: &str) -> Result<(), DecodeError> {
+    let len = f.varint32(field)? as usize;
+    f.bytes(len, field).map(drop)
+}
+
+fn decode_fields_before_deaths(f: &mut Fields<'_>, mask: u8) -> Result<Extras, DecodeError> {
     let mut envelope = Extras::default();
-    let mask = f.byte("field mask")?;
     if mask & 1 != 0 {
         envelope.priority = Some(unzigzag(f.varint32("priority")?));
     }
@@ -252,6 +279,12 @@ fn decode_extras(f: &mut Fields<'_>, time_ms: u64) -> Result<Extras, DecodeError
     if mask & 32 != 0 {
         envelope.attempts = f.varint32("attempts")?;
     }
+    Ok(envelope)
+}
+
+fn decode_extras(f: &mut Fields<'_>, time_ms: u64) -> Result<Extras, DecodeError> {
+    let mask = f.byte("field mask")?;
+    let mut envelope = decode_fields_before_deaths(f, mask)?;
     if mask & 64 != 0 {
         let count = f.varint("dead-letter history length")?;
         if count > crate::limits::DEATHS_MAX as u64 {

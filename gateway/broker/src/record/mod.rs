@@ -48,7 +48,7 @@ pub(crate) use job_state::LogLines;
 pub(crate) use kind::RecordKind;
 pub(crate) use packed::{
     JobEntry, JobHome, PackedId, PackedJob, ReplyTo, home_of_packed, index_fields_of_packed, pack_envelope,
-    priority_of_packed, unpack_envelope, unpack_extras, unpack_job,
+    priority_of_packed, unpack_envelope, unpack_extras, unpack_first_death_count, unpack_job,
 };
 pub(crate) use parts::{Joiner, PartMap, body_bytes_max, plan_parts, split_block};
 pub(crate) use seqs::SeqSet;

@@ -202,3 +202,10 @@ pub(crate) fn unpack_extras(packed: &[u8]) -> Option<Extras> {
     let flags = f.byte("flags").ok()?;
     envelope::decode_extras_only(&mut f, flags).ok()
 }
+
+/// Decodes the count of a packed envelope's first death, without allocating its names.
+pub(crate) fn unpack_first_death_count(packed: &[u8]) -> Option<u64> {
+    let mut f = Fields { rest: packed };
+    let flags = f.byte("flags").ok()?;
+    envelope::decode_first_death_count(&mut f, flags).ok()?
+}

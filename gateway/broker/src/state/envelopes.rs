@@ -4,7 +4,7 @@
 //! the envelope's fields other than its exchange, routing keys, time and persistence.
 
 use super::packed::Packed;
-use crate::record::{Extras, pack_envelope, unpack_envelope, unpack_extras};
+use crate::record::{Extras, pack_envelope, unpack_envelope, unpack_extras, unpack_first_death_count};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
@@ -92,11 +92,21 @@ impl Envelopes {
 
     /// Iterates over the extras in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Extras)> {
+        self.packed().filter_map(|(number, packed)| Some((number, unpack_extras(packed)?)))
+    }
+
+    /// Iterates over the numbers of the envelopes whose first death has this count.
+    pub(super) fn with_first_death_count(&self, count: u64) -> impl Iterator<Item = u64> {
+        let matches =
+            self.packed().filter(move |(_, packed)| unpack_first_death_count(packed) == Some(count));
+        matches.map(|(number, _)| number)
+    }
+
+    fn packed(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let (single, many) = match self {
             Self::Single(number, _) => (self.bytes(*number).map(|bytes| (*number, bytes)), None),
             Self::Many(packed) => (None, Some(packed.iter())),
         };
-        let entries = single.into_iter().chain(many.into_iter().flatten());
-        entries.filter_map(|(number, packed)| Some((number, unpack_extras(packed)?)))
+        single.into_iter().chain(many.into_iter().flatten())
     }
 }

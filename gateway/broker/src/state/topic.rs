@@ -305,6 +305,12 @@ impl TopicState {
         }
     }
 
+    /// Iterates over the offsets of the [dead letters](crate::internal::DeadLetter) whose original had this offset, in
+    /// any topic.
+    pub(crate) fn dead_letters_from(&self, original: Offset) -> impl Iterator<Item = u64> {
+        self.envelopes.with_first_death_count(original.0).filter(|offset| self.entries.get(*offset).is_some())
+    }
+
     /// Returns an event's expiry time in Unix milliseconds, or 0 if it has none.
     pub(crate) fn expires_at_ms(&self, offset: Offset) -> u64 {
         self.envelopes.extras(offset.0).map_or(0, |e| e.expires_at_ms)

@@ -96,7 +96,7 @@ fn stored_envelope(group: &Name, reason: DeathReason, origin: &Origin, original:
 pub(super) fn find_copies_of(
     shard: &Shard,
     id: QueueId,
-    event: (TopicId, Offset),
+    (topic_id, offset): (TopicId, Offset),
     topic: &Name,
 ) -> Vec<(QueueId, u64)> {
     let state = shard.log.logged();
@@ -104,12 +104,8 @@ pub(super) fn find_copies_of(
     let Some(GroupView { group, topic }) = holder.and_then(|id| GroupView::new(state, id)) else {
         return Vec::new();
     };
-    let copies = topic.entries.iter_from(group.floor()).map(|(copy, _)| copy);
-    let is_of_event = |copy| {
-        let (origin, _) = original_of(topic, copy);
-        (TopicId(origin.id), Offset(origin.seq)) == event
-    };
-    let copies = copies.filter(|copy| group.is_unsettled(*copy) && is_of_event(*copy));
+    let is_of_event = |copy: &u64| group.is_unsettled(*copy) && original_of(topic, *copy).0.id == topic_id.0;
+    let copies = topic.dead_letters_from(offset).filter(is_of_event);
     copies.map(|copy| (group.id, copy)).collect()
 }
 
