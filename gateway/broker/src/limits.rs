@@ -43,7 +43,7 @@ pub(crate) const WORK_BATCH_MAX: usize = SLICE_MESSAGES_MAX;
 /// Internal: maximum number of batches that one connection may have waiting for the shard.
 pub const PENDING_BATCHES_MAX: usize = 4;
 /// Internal: the default of `Limits::pacing_latency_ms`.
-pub(crate) const PACING_LATENCY_MS: u64 = 200;
+pub(crate) const PACING_LATENCY_MS: u64 = 40;
 /// Internal: the number of requests that a connection may submit while the lease has run out and their replies are
 /// held.
 pub(crate) const FENCED_REQUESTS_MAX: usize = 1024;

@@ -9,13 +9,10 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use super::half_close::HalfClose;
-use crate::listeners::AcceptedStream;
+use crate::listeners::{AcceptedStream, UNSENT_BYTES_MAX};
 
 /// The HTTP/2 connection preface (RFC 9113 3.4).
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The most output that waits in the kernel, where it delays a WebSocket or HTTP/2 ping. Other protocols keep the
-/// whole send buffer, which lets a busy consumer leave its prefetched messages unread for longer than the write timeout.
-const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {

@@ -78,6 +78,7 @@ impl StreamDispatcher {
         let Some((vhost, handshake)) = Box::pin(self.select_vhost(&mut stream, peer)).await else {
             return;
         };
+        stream.tcp().limit_unsent_until_pause();
         let certificate_name = stream.certificate_name();
         let purpose = Purpose::Client(Client {
             listener: listener.to_owned(),

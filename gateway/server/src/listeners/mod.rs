@@ -33,5 +33,6 @@ pub(crate) use socket::{AcceptedStream, Io, set_options};
 pub(crate) use start::start;
 pub(crate) use stats::ListenerStats;
 pub(crate) use stream::StreamServer;
+pub(crate) use tcp::UNSENT_BYTES_MAX;
 pub(crate) use tls::Tls;
 pub(crate) use unusable::{check_addresses, expired_certificates};

@@ -68,7 +68,8 @@ fn start_tcp(
         (Some(Service::Http(routes)), _) => spawn(sockets, &acceptor, http(routes.clone(), Role::Direct)),
         (Some(Service::Stream(server)), _) => {
             let server = server.clone();
-            spawn(sockets, &acceptor, move |stream, peer| {
+            spawn(sockets, &acceptor, move |mut stream, peer| {
+                stream.tcp().limit_unsent_until_pause();
                 let certificate_name = stream.certificate_name();
                 server.serve(stream, peer, certificate_name, Handshake::default())
             });

@@ -22,6 +22,8 @@ use tokio::time::{Instant, Sleep, sleep};
 use crate::shutdown::signalled;
 
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The most output that waits in the kernel, where it delays every later message and ping.
+pub(crate) const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Tcp(State, Option<Box<Cutoff>>, EarlyInput, WriteRetry);
@@ -31,19 +33,28 @@ pub(crate) struct Tcp(State, Option<Box<Cutoff>>, EarlyInput, WriteRetry);
 /// Linux reports a socket as writable only when a third of its send buffer is free, which can be over a
 /// megabyte. A slow reader needs minutes for that, so write timeouts would take it for a stalled one.
 #[derive(Debug, Default)]
-struct WriteRetry(Option<Pin<Box<Sleep>>>);
+struct WriteRetry {
+    timer: Option<Pin<Box<Sleep>>>,
+    /// Whether the first retry removes the limit on unsent bytes.
+    lifts_limit: bool,
+}
 
 impl WriteRetry {
     /// Once the retry is due, every write is direct until one would block.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        write: impl Fn() -> io::Result<usize>,
+        socket: &Socket,
+        write: impl Fn(&Socket) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
-        let timer = self.0.get_or_insert_with(|| Box::pin(sleep(WRITE_RETRY_INTERVAL)));
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(WRITE_RETRY_INTERVAL)));
         loop {
             ready!(timer.as_mut().poll(cx));
-            match write() {
+            if mem::take(&mut self.lifts_limit) {
+                // Zero selects the system's default.
+                set_unsent_limit(socket, 0);
+            }
+            match write(socket) {
                 Err(error) if must_wait(&error) => {
                     timer.as_mut().reset(Instant::now() + WRITE_RETRY_INTERVAL);
                 }
@@ -51,6 +62,18 @@ impl WriteRetry {
             }
         }
     }
+}
+
+/// Returns whether the limit has changed, which it does only on Linux.
+#[cfg(target_os = "linux")]
+fn set_unsent_limit(socket: &Socket, bytes: u32) -> bool {
+    socket.tcp_notsent_lowat().is_ok_and(|limit| limit != bytes)
+        && socket.set_tcp_notsent_lowat(bytes).is_ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_unsent_limit(_socket: &Socket, _bytes: u32) -> bool {
+    false
 }
 
 fn must_wait(error: &io::Error) -> bool {
@@ -164,16 +187,16 @@ impl Tcp {
     }
 
     /// Blocks writes while the kernel holds this many unsent bytes. Bytes in flight do not count, so the limit does
-    /// not slow a distant peer. Returns whether the limit has changed, which it does only on Linux.
-    #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+    /// not slow a distant peer. Returns whether the limit has changed.
     pub(crate) fn limit_unsent(&mut self, bytes: u32) -> bool {
-        #[cfg(target_os = "linux")]
-        if let Ok(stream) = self.watched() {
-            let socket = SockRef::from(&*stream);
-            return socket.tcp_notsent_lowat().is_ok_and(|limit| limit != bytes)
-                && socket.set_tcp_notsent_lowat(bytes).is_ok();
-        }
-        false
+        self.3.lifts_limit = false;
+        self.watched().is_ok_and(|stream| set_unsent_limit(&SockRef::from(&*stream), bytes))
+    }
+
+    /// Limits the unsent bytes until the peer first pauses. It then gets the whole send buffer, which lets a busy consumer
+    /// leave its prefetched messages unread for longer than the write timeout.
+    pub(crate) fn limit_unsent_until_pause(&mut self) {
+        self.3.lifts_limit = self.limit_unsent(UNSENT_BYTES_MAX);
     }
 
     /// Runs `operation` on an unwatched socket. Returns `None` if it must be polled through the reactor.
@@ -214,9 +237,9 @@ impl Tcp {
         };
         match (&written, &self.0) {
             (Poll::Pending, State::Watched(stream)) => {
-                written = self.3.poll(cx, || direct(&SockRef::from(stream)));
+                written = self.3.poll(cx, &SockRef::from(stream), direct);
             }
-            _ => self.3 = WriteRetry::default(),
+            _ => self.3.timer = None,
         }
         self.unless_cut_off(cx, written, false)
     }
@@ -365,6 +388,31 @@ mod tests {
             }
         }
         assert!(server.watched().expect("watched").writable().now_or_never().is_none());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_peer_that_pauses_gets_the_whole_send_buffer() {
+        let (mut server, client) = pair().await;
+        SockRef::from(&client).set_recv_buffer_size(4096).expect("receive buffer");
+        SockRef::from(&*server.watched().expect("watched"))
+            .set_send_buffer_size(200 << 10)
+            .expect("send buffer");
+        server.limit_unsent_until_pause();
+        tokio::time::pause();
+        let mut fill = async |patience| {
+            let mut total = 0;
+            while let Ok(written) = tokio::time::timeout(patience, server.write(&[0; 4096])).await {
+                total += written.expect("write");
+            }
+            total
+        };
+        let at_once = fill(WRITE_RETRY_INTERVAL / 4).await;
+        let after_pause = fill(2 * WRITE_RETRY_INTERVAL).await;
+        assert!(
+            at_once < 2 * UNSENT_BYTES_MAX as usize && after_pause > 64 << 10,
+            "{at_once}, {after_pause}"
+        );
     }
 
     #[tokio::test]
