@@ -196,6 +196,8 @@ fn server_config(
         }
         _ => file_error("key_file", &section.key_file, &UNSUPPORTED_KEY),
     })?;
+    // Each connection uses one ticket, so one replaces it.
+    config.send_tls13_tickets = 1;
     if section.client_authority_file.is_some() {
         // A resumed session does not verify its certificate again, and can be renewed after that has expired.
         config.session_storage = Arc::new(NoServerSessionStorage {});
