@@ -12,7 +12,7 @@ use crate::types::name::Name;
 use crate::types::request::{Fetch, Lease, Outcome, Reply, Request, Settle};
 
 /// The dead letters that a resend moves at once.
-const RESEND_BATCH: u32 = 100;
+const RESEND_BATCH: u32 = 1000;
 /// How long a resend may take to read a batch from the disk, and to move it.
 const RESEND_WAIT_MS: u64 = 15_000;
 
