@@ -57,6 +57,41 @@ async fn a_run_of_publishes_is_routed_once_and_keeps_its_order() {
 }
 
 #[tokio::test]
+async fn a_run_of_events_is_routed_once_but_a_reply_among_them_reaches_its_queue() {
+    for is_atomic in [false, true] {
+        let (broker, _store) = start();
+        let mut client = Client::new(&broker);
+        client.declare("caller").await;
+        client.declare("copies").await;
+        let target = BindTarget::Queue(name("copies"));
+        let exchange = name("amq.topic");
+        let binding = BindingSpec { exchange, target, key: name("caller"), arguments: Default::default() };
+        client.call(Request::Define(Define::Bind(binding))).await.expect("bind failed");
+        let event = |n: usize| {
+            let attribute = if n == 50 { names::EMCORRELATIONID } else { names::ID };
+            Publish::to_topic(name("caller"), with_attribute(attribute, &n.to_string()))
+        };
+        let comparisons = || broker.admin().metrics().binding_comparisons.load(Ordering::Relaxed);
+        client.call(Request::Publish(event(0))).await.expect("publish failed");
+        let for_one = comparisons();
+        if is_atomic {
+            let parts = (1..100).map(|n| Request::Publish(Publish { answer: Answer::Part, ..event(n) }));
+            client.call(Request::Atomic(parts.collect())).await.expect("publish failed");
+        } else {
+            assert!(
+                submit(&broker, &anyone(), (1..100).map(event).collect()).await.iter().all(Option::is_none)
+            );
+        }
+        assert!((2 * for_one..10 * for_one).contains(&comparisons()), "{for_one}, {}", comparisons());
+        client.consume(1, "copies", None).await;
+        assert_eq!(client.texts(100).await, (0..100).map(|n| n.to_string()).collect::<Vec<_>>());
+        client.put("caller", "end").await;
+        client.consume(2, "caller", None).await;
+        assert_eq!(client.texts(2).await, ["50", "end"]);
+    }
+}
+
+#[tokio::test]
 async fn a_long_run_does_not_hold_the_shard_for_one_pass() {
     let (broker, _store) = start();
     let (connection, mut outbox) =

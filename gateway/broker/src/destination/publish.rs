@@ -176,6 +176,13 @@ pub(crate) fn resolve_publish(
     Ok(RoutedPublish { deaths, source, relayed, ..RoutedPublish::new(publish, targets, address, creation) })
 }
 
+/// Removes the options that do not apply to an ephemeral event.
+pub(super) fn clear_storage_options(publish: &mut Publish) {
+    publish.persistent = false;
+    publish.delay_ms = 0;
+    publish.dedup = None;
+}
+
 /// Returns whether a publish to the default exchange insists on the queue or stream that its key names. Protocols
 /// that imitate RabbitMQ never set both flags.
 fn names_a_queue(publish: &Publish) -> bool {
@@ -313,9 +320,7 @@ impl Resolver<'_> {
         targets: &mut Targets,
     ) -> Result<Creation, BrokerError> {
         publish.keys.truncate(1);
-        publish.persistent = false;
-        publish.delay_ms = 0;
-        publish.dedup = None;
+        clear_storage_options(publish);
         Name::topic(&publish.keys[0])?;
         self.check_names(Kind::Topic, AMQ_TOPIC, publish)?;
         // Like a message from an engine, the event goes straight to the local subscribers.

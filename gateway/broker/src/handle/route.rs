@@ -94,17 +94,7 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
             }
         }
         Request::Atomic(requests) => {
-            let mut tasks = Vec::with_capacity(requests.len());
-            for request in requests {
-                let mut task = resolve(shared, principal, vhost, request);
-                if let Task::Publish(routed) = &mut task
-                    && let Err(error) = restore_route(shared, principal, vhost, routed)
-                {
-                    task = Task::RefusedPublish(Refusal::of_publish(error, &routed.publish), Answer::Reply);
-                }
-                tasks.push(task);
-            }
-            check_atomic_size(shared, Task::Atomic(tasks))
+            check_atomic_size(shared, Task::Atomic(resolve_parts(shared, principal, vhost, requests)))
         }
         Request::Job(mut request) => {
             let identified = destination::identify_jobs(shared, principal, &mut request);
@@ -135,6 +125,32 @@ pub(super) fn resolve(shared: &Shared, principal: &Principal, vhost: &Name, mut 
             Err(error) => Task::Refused(error),
         },
     }
+}
+
+/// Authorizes and routes the parts of an atomic request.
+fn resolve_parts(shared: &Shared, principal: &Principal, vhost: &Name, parts: Vec<Request>) -> Vec<Task> {
+    let mut tasks = Vec::with_capacity(parts.len());
+    let mut parts = parts.into_iter();
+    let mut repeated: Option<RepeatedRoute> = None;
+    while let Some(mut part) = parts.next() {
+        if let Request::Publish(publish) = &mut part {
+            repeated.take_if(|route| !route.admit(shared, principal, publish));
+        }
+        let mut task = match (part, &repeated) {
+            (Request::Publish(publish), Some(route)) => Task::Publish(route.resolve(publish)),
+            (part, _) => resolve(shared, principal, vhost, part),
+        };
+        if let Task::Publish(routed) = &mut task {
+            if let (None, Some(Request::Publish(next))) = (&repeated, parts.as_slice().first()) {
+                repeated = RepeatedRoute::of(principal, routed, next);
+            }
+            if let Err(error) = restore_route(shared, principal, vhost, routed) {
+                task = Task::RefusedPublish(Refusal::of_publish(error, &routed.publish), Answer::Reply);
+            }
+        }
+        tasks.push(task);
+    }
+    tasks
 }
 
 /// Swaps the current route of a publish for the one that it has kept. Only the shard knows whether those targets still
@@ -209,21 +225,18 @@ pub(super) fn route_repeats(
     else {
         return 0;
     };
-    // Only `route` counts publishes and checks payloads.
-    if principal.limits().publishes_per_second.is_some() || executor.shared().schemas.is_used() {
+    // Only `route` checks payloads.
+    if executor.shared().schemas.is_used() {
         return 0;
     }
-    let Some(route) = RepeatedRoute::of(last, next) else { return 0 };
+    let Some(route) = RepeatedRoute::of(principal, last, next) else { return 0 };
     let shared = executor.shared();
     let blob_bytes_min = executor.blob_bytes_min();
     let mut count = 0;
     let mut bytes = 0;
     for (_, request) in requests.as_mut_slice().iter_mut().take(PASS_REQUESTS_MAX - tasks.len()) {
         let Request::Publish(publish) = request else { break };
-        if publish.frame.as_bytes().len() >= blob_bytes_min
-            || shared.is_sampled(&publish.frame)
-            || !route.admit(shared, principal, publish)
-        {
+        if publish.frame.as_bytes().len() >= blob_bytes_min || !route.admit(shared, principal, publish) {
             break;
         }
         count += 1;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName};
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_frame::is_reserved_from_clients;
 use framegate_frame::names::{BAGGAGE, CONTEXT, TRACEPARENT};
@@ -13,7 +13,7 @@ use crate::http::problem::Problem;
 use crate::limits::{HEADER_NAME_BYTES_MAX, HEADERS_MAX};
 
 /// Carries message headers whose names are not legal attribute names.
-const MESSAGE_HEADER: &str = "framegate-header";
+static MESSAGE_HEADER: HeaderName = HeaderName::from_static("framegate-header");
 
 /// Adds the request's metadata to an event. The event's own attributes take precedence.
 ///
@@ -22,11 +22,11 @@ const MESSAGE_HEADER: &str = "framegate-header";
 pub(super) fn apply(headers: &HeaderMap, event: &mut Event) -> Result<Option<String>, Problem> {
     // Proxies and client libraries join repeated headers with commas.
     let items = headers
-        .get_all(MESSAGE_HEADER)
+        .get_all(&MESSAGE_HEADER)
         .into_iter()
         .flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     for (index, item) in items.map(<[u8]>::trim_ascii).enumerate() {
-        let invalid = |detail: &str| Problem::at(Location::Header(MESSAGE_HEADER.to_owned()), detail);
+        let invalid = |detail: &str| Problem::at(Location::Header(MESSAGE_HEADER.to_string()), detail);
         if index == HEADERS_MAX {
             return Err(invalid(&format!("has more than {HEADERS_MAX} items")));
         }
