@@ -38,13 +38,22 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 struct Workload {
     name: &'static str,
     has_own_topics: bool,
+    restarts: bool,
     create_certificate: fn() -> io::Result<Certificate>,
 }
 
-const WORKLOADS: [Workload; 3] = [
-    Workload { name: "reconnect, own topics", has_own_topics: true, create_certificate: Certificate::create },
-    Workload { name: "reconnect, one topic", has_own_topics: false, create_certificate: Certificate::create },
-    Workload { name: "reconnect, rsa", has_own_topics: true, create_certificate: Certificate::create_rsa },
+const OWN_TOPICS: Workload = Workload {
+    name: "reconnect, own topics",
+    has_own_topics: true,
+    restarts: false,
+    create_certificate: Certificate::create,
+};
+
+const WORKLOADS: [Workload; 4] = [
+    OWN_TOPICS,
+    Workload { name: "reconnect, one topic", has_own_topics: false, ..OWN_TOPICS },
+    Workload { name: "reconnect, rsa", create_certificate: Certificate::create_rsa, ..OWN_TOPICS },
+    Workload { name: "reconnect, restart", restarts: true, ..OWN_TOPICS },
 ];
 
 pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
@@ -57,8 +66,11 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
         |workload| {
             let certificate = (workload.create_certificate)()?;
             let (ours, peers) = alternate(options, workload.name, &kinds, |&kind| {
-                let server = start(kind, &certificate)?;
-                runtime.block_on(within(RUN_TIMEOUT, measure(&server, kind, &certificate, workload, clients)))
+                let mut server = start(kind, &certificate)?;
+                runtime.block_on(within(
+                    RUN_TIMEOUT,
+                    measure(&mut server, kind, &certificate, workload, clients),
+                ))
             })?;
             for peer in &peers {
                 ours.compare(peer, RatioTargets::NONE.cpu(0.6).p99(0.8));
@@ -72,13 +84,17 @@ fn start(kind: ServerKind, certificate: &Certificate) -> io::Result<Server> {
     if kind == ServerKind::Centrifugo {
         return centrifugo::start_with_recovery(certificate, SECRET);
     }
+    with_environment(certificate, |environment| kind.start(environment))
+}
+
+fn with_environment<T>(certificate: &Certificate, start: impl FnOnce(&[(&str, &str)]) -> T) -> T {
     let keys = format!("[{{ algorithm = 'HS256', secret = '{SECRET}' }}]");
     let jwt = [
         ("FRAMEGATE_AUTH__JWT__ISSUER", "bench"),
         ("FRAMEGATE_AUTH__JWT__AUDIENCE", "framegate"),
         ("FRAMEGATE_AUTH__JWT__KEYS", &keys),
     ];
-    kind.start(&[&jwt[..], &tls::environment(certificate)].concat())
+    start(&[&jwt[..], &tls::environment(certificate)].concat())
 }
 
 fn token(user: &str, scope: &str) -> io::Result<String> {
@@ -172,7 +188,7 @@ impl Client {
 }
 
 async fn measure(
-    server: &Server,
+    server: &mut Server,
     kind: ServerKind,
     certificate: &Certificate,
     workload: &Workload,
@@ -180,20 +196,33 @@ async fn measure(
 ) -> io::Result<Measurement> {
     let config = tls::client_config(certificate)?;
     let topics = if workload.has_own_topics { count } else { 1 };
-    let first_connections = stream::iter(0..count).map(async |number| {
+    let new_connector = || {
         let mut config = config.clone();
         config.resumption = Resumption::in_memory_sessions(32);
+        TlsConnector::from(Arc::new(config))
+    };
+    let first_connections = stream::iter(0..count).map(async |number| {
         let topic = format!("bench.{}", number % topics);
         let token = token(&format!("user{number}"), &format!("read:topic:{topic}"))?;
-        let connector = TlsConnector::from(Arc::new(config));
+        let connector = new_connector();
         let address = server.http.clone();
         Client { kind, address, connector, token, topic, position: json!({}) }.learn_position().await
     });
-    let clients: Vec<Client> =
+    let mut clients: Vec<Client> =
         first_connections.buffer_unordered(CONNECTING_MAX as usize).try_collect().await?;
     let bodies = bodies(MISSED_EVENTS);
-    let publisher = tls::connect(&TlsConnector::from(Arc::new(config)), &server.http).await?;
+    let publisher = tls::connect(&new_connector(), &server.http).await?;
     publish(publisher, kind, topics, &bodies).await?;
+    if workload.restarts {
+        // Centrifugo would lose its history, so only its clients' TLS sessions are lost.
+        if kind != ServerKind::Centrifugo {
+            with_environment(certificate, |environment| server.respawn(environment))?;
+        }
+        for client in &mut clients {
+            client.address.clone_from(&server.http);
+            client.connector = new_connector();
+        }
+    }
     server.tree().wait_until_idle();
 
     let cpu = server.tree().cpu_seconds();

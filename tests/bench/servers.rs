@@ -131,15 +131,21 @@ impl Server {
         Ok(())
     }
 
-    /// Kills the server and starts the binary under test on the same data. Returns the wall-clock and CPU
-    /// seconds until it is ready.
-    pub(crate) fn kill_and_restart(&mut self, environment: &[(&str, &str)]) -> io::Result<(f64, f64)> {
+    /// Kills the server and starts it again on the same data. Returns when it was started.
+    pub(crate) fn respawn(&mut self, environment: &[(&str, &str)]) -> io::Result<Instant> {
+        let binary = Binary { baseline: Some(self.name).filter(|name| name.contains('/')) };
         self.child.kill()?;
         self.child.wait()?;
         fs::remove_file(self.home.path().join(PORTS_FILE))?;
         let started = Instant::now();
-        self.child = spawn(Binary::UNDER_TEST, self.home.path(), environment)?;
+        self.child = spawn(binary, self.home.path(), environment)?;
         self.find_addresses()?;
+        Ok(started)
+    }
+
+    /// Like `respawn`, for a server without TLS. Returns the wall-clock and CPU seconds until it is ready.
+    pub(crate) fn kill_and_restart(&mut self, environment: &[(&str, &str)]) -> io::Result<(f64, f64)> {
+        let started = self.respawn(environment)?;
         poll_until(|| is_ok(&self.http, "/readyz").then_some(()))
             .ok_or_else(|| io::Error::other("framegate did not become ready"))?;
         Ok((started.elapsed().as_secs_f64(), self.tree().cpu_seconds()))
