@@ -53,7 +53,7 @@ pub(super) async fn add(
     }
     .inspect_err(report)?;
 
-    let dedup = head.headers.get(&IDEMPOTENCY_KEY).map(|key| {
+    let dedup = head.headers.get(IDEMPOTENCY_KEY).map(|key| {
         let identity = [principal.name().as_bytes(), &principal.account().to_be_bytes(), key.as_bytes()];
         Dedup {
             key: dedup_key(&["job", vhost.as_str()], DedupTarget::Queue(&queue), &identity),

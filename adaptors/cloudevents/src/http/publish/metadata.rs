@@ -13,7 +13,7 @@ use crate::http::problem::Problem;
 use crate::limits::{HEADER_NAME_BYTES_MAX, HEADERS_MAX};
 
 /// Carries message headers whose names are not legal attribute names.
-static MESSAGE_HEADER: HeaderName = HeaderName::from_static("framegate-header");
+const MESSAGE_HEADER: HeaderName = HeaderName::from_static("framegate-header");
 
 /// Adds the request's metadata to an event. The event's own attributes take precedence.
 ///
@@ -22,7 +22,7 @@ static MESSAGE_HEADER: HeaderName = HeaderName::from_static("framegate-header");
 pub(super) fn apply(headers: &HeaderMap, event: &mut Event) -> Result<Option<String>, Problem> {
     // Proxies and client libraries join repeated headers with commas.
     let items = headers
-        .get_all(&MESSAGE_HEADER)
+        .get_all(MESSAGE_HEADER)
         .into_iter()
         .flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     for (index, item) in items.map(<[u8]>::trim_ascii).enumerate() {

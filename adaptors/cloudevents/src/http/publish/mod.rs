@@ -40,8 +40,8 @@ use crate::settings::Settings;
 
 /// The `Accept-Post` header of the publish routes.
 pub(crate) const ACCEPT_POST: &str = "application/cloudevents+json, application/cloudevents-batch+json, */*";
-pub(crate) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-static PREFER: HeaderName = HeaderName::from_static("prefer");
+pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const PREFER: HeaderName = HeaderName::from_static("prefer");
 /// The `source` that stands for the publisher's own. No user has it, because `~` is percent-encoded.
 const OWN_SOURCE: &str = "/clients/~";
 
@@ -237,7 +237,7 @@ fn prepare_at(
     }
     let baggage = metadata::apply(headers, &mut event)?;
     let target = select_target(context, &event, location)?;
-    let key = headers.get(&IDEMPOTENCY_KEY);
+    let key = headers.get(IDEMPOTENCY_KEY);
     let deduplicates = !prefers(headers, "dedupe", "none");
     let has_own_id = event.get(ID).is_some();
     let dedup = if has_own_id {
@@ -308,7 +308,7 @@ fn build_publish(
 /// Returns whether a `Prefer` header (RFC 7240) contains `name=value`.
 pub(crate) fn prefers(headers: &HeaderMap, name: &str, value: &str) -> bool {
     headers
-        .get_all(&PREFER)
+        .get_all(PREFER)
         .iter()
         .filter_map(|header| header.to_str().ok())
         .flat_map(|text| text.split(','))
