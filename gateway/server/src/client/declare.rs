@@ -138,12 +138,15 @@ impl Retention {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("limit").args(["max_age", "max_bytes"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("limit").args(["max_age", "max_bytes", "reset"]).required(true).multiple(true)))]
 pub(crate) struct RetentionArgs {
     /// Name of the topic.
     topic: String,
     #[command(flatten)]
     retention: Retention,
+    /// Remove the topic's own limits, so that a policy or the defaults apply.
+    #[arg(long, conflicts_with_all = ["max_age", "max_bytes"])]
+    reset: bool,
     #[command(flatten)]
     target: VhostTarget,
 }
@@ -262,7 +265,9 @@ pub(super) fn declare(target: &VhostTarget, object: &Declared) -> Result<Exit, F
 
 pub(super) fn retention(args: &RetentionArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
-    let topic = admin.patch(&path(&["topics", &args.topic]), &args.retention.to_json())?;
+    let limits =
+        if args.reset { json!({ "age_ms_max": null, "bytes_max": null }) } else { args.retention.to_json() };
+    let topic = admin.patch(&path(&["topics", &args.topic]), &limits)?;
     admin.show(&topic, |topic: &TopicEntry| details(topic, RETENTION))
 }
 

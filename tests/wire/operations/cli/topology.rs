@@ -41,6 +41,10 @@ fn retention_and_policies_change_existing_objects() {
     let topic = cli.json("retention t --max-age 2D");
     assert_eq!([&topic["age_ms_max"], &topic["bytes_max"]], [172_800_000, 1 << 20]);
     cli.fails("retention t", 2, "--max-age");
+    cli.fails("retention t --reset --max-age 1d", 2, "--reset");
+    cli.ok("declare topic plain");
+    let [reset, plain] = [cli.json("retention t --reset"), cli.json("topics show plain")];
+    assert_eq!([&reset["age_ms_max"], &reset["bytes_max"]], [&plain["age_ms_max"], &plain["bytes_max"]]);
     cli.fails("declare topic sensors.#", 1, "protocols.mqtt.history_topics");
 
     cli.ok("declare queue q");
