@@ -98,6 +98,14 @@ pub fn is_user_header(name: &str) -> bool {
     name.len() >= FRAMEGATEUSER.len() && spells(name, FRAMEGATEUSER)
 }
 
+/// Returns whether a [`TYPE`] is that of a notice, which consumers expect to come from the server.
+#[inline]
+pub fn is_notice_type(event_type: &str) -> bool {
+    ["framegate.history.", "framegate.presence.", "framegate.webhook."]
+        .iter()
+        .any(|prefix| event_type.starts_with(prefix))
+}
+
 /// The attributes that untrusted readers do not receive. Tracing libraries fill them with a backend's own data.
 pub const TRACE_DETAILS: [&str; 2] = [BAGGAGE, TRACESTATE];
 

@@ -221,7 +221,8 @@ export async function followChat(guide, reader, serverUrl) {
   const forged = [{ offsets: [0, 1] }, { before: 9 }].map((data) => ({ type, data: { topic: "rooms.lobby", ...data } }));
   // The spam fills more than one page of the history.
   const spam = Array(120).fill({ type: "message", data: "spam" });
-  await bob.evaluate(publishAsUser, { serverUrl, events: [...forged, ...spam] });
+  await assert.rejects(bob.evaluate(publishAsUser, { serverUrl, events: forged }), /is reserved for the server/);
+  await bob.evaluate(publishAsUser, { serverUrl, events: spam });
   await hasItems(ann, ["bob: <i>hello</i>", "ann: welcome", ...spam.map(() => "bob: spam")]);
 
   await submit(bob, "Message", "/ban ann");

@@ -5,13 +5,15 @@ use std::path::Path;
 
 use harness::gateway::run;
 use harness::matrix::with_optional_listeners;
-use harness::peers::mqtt::{Connect, PUBACK, PUBCOMP, PUBLISH, PUBREL, RECEIVE_MAX, message, v3, v5};
+use harness::peers::mqtt::{
+    CONTENT_TYPE, Connect, PUBACK, PUBCOMP, PUBLISH, PUBREL, RECEIVE_MAX, message, v3, v5,
+};
 use harness::receiver::{Reaction, Receiver};
 use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::presence::{options, token};
+use super::presence::{BACKEND, options, token};
 use crate::webhooks::subscriptions::ALLOW_LOOPBACK;
 
 /// Shortens the time between the steps of an erasure.
@@ -167,6 +169,26 @@ fn removing_the_last_retained_event_deletes_the_retained_message() {
     assert_eq!(device.bodies(), [r#""current""#]);
     remove(&gateway, "?offset=1");
     assert_eq!(gateway.admin().get("/retained?topic=room")["messages"], json!([]));
+}
+
+#[test]
+fn a_page_cannot_forge_a_notice_of_the_server() {
+    let gateway = Gateway::start_with(options(""));
+    let page = token("ann", "", "publish:topic:room");
+    let backend = gateway.http().token(BACKEND);
+    let mut stream = backend.subscribe("topic=room");
+    let mut device = v5("").with_login("", &page).open(&gateway);
+    for kind in ["framegate.history.removed", "framegate.presence.leave", "framegate.webhook.disabled"] {
+        let request = format!("POST /v1/topics/room/events?type={kind}");
+        gateway.http().token(&page).fails(&request, json!({}), 400, "is reserved for the server");
+
+        let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": kind}).to_string();
+        device.publish(&message("room", &event).with_text(CONTENT_TYPE, "application/cloudevents+json"));
+        assert_eq!(stream.next_event().json()["type"], "framegate.message");
+
+        backend.post(&format!("/v1/topics/room/events?type={kind}"), json!({}));
+        assert_eq!(stream.next_event().json()["type"], kind);
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use framegate_broker::HeaderTable;
 use framegate_frame::Frame;
-use framegate_frame::names::{DATACONTENTTYPE, EMCORRELATIONID, REPLYTO, SPECVERSION};
+use framegate_frame::names::{DATACONTENTTYPE, EMCORRELATIONID, REPLYTO, SPECVERSION, TYPE, is_notice_type};
 
 use super::cache::LIMITS;
 use super::json::valid_json;
@@ -65,7 +65,9 @@ impl EventFormat {
 
     fn parse(&self, carrier: &Frame) -> Option<Frame> {
         let message = WireMessage { head: carrier.data_bytes(), body: Bytes::new() };
-        Some(self.adaptor.to_frame(message).ok()?.frame)
+        let event = self.adaptor.to_frame(message).ok()?.frame;
+        // The broker does not look into a body, so any publisher could forge a notice there.
+        Some(event).filter(|event| !event.attr(TYPE).is_some_and(is_notice_type))
     }
 
     pub(super) fn encode(&self, message: Egress<'_>) -> Option<Bytes> {

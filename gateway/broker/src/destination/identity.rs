@@ -6,17 +6,36 @@
 //! A client that publishes a message again, or replaces a job's data, becomes its publisher. Broker events, A2A
 //! task messages and job results have no identity.
 
-use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
+use framegate_frame::names::{FRAMEGATEUSER, TYPE, is_notice_type, is_user_header};
 use framegate_frame::{Frame, FrameError, FrameKind, Private, unescape_bytes};
 
-use crate::access::Principal;
+use crate::access::{Principal, Trust};
 use crate::shared::Shared;
 use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::headers::editing::{LIMITS, as_attributes, may_contain_name, rebuild};
 use crate::types::headers::{HeaderTable, unreadable};
+use crate::types::internal::check_publisher;
 use crate::types::name::Name;
-use crate::types::request::{JobChange, JobRequest};
+use crate::types::request::{JobChange, JobRequest, Publish};
+
+/// Sets the identity of a publish, and refuses one that poses as the server's own.
+#[inline]
+pub(super) fn identify_publish(
+    shared: &Shared,
+    principal: &Principal,
+    publish: &mut Publish,
+) -> Result<(), BrokerError> {
+    check_publisher(principal, publish.publisher.as_ref())?;
+    // Services may forward the notices that they receive.
+    if principal.trust() != Trust::Service
+        && let Some(event_type) = publish.frame.attr(TYPE).filter(|event_type| is_notice_type(event_type))
+    {
+        let value = event_type.chars().take(80).collect();
+        return Err(BrokerError::Invalid { what: "type", value, reason: "is reserved for the server" });
+    }
+    identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))
+}
 
 /// Sets the identity of the messages in a job request, and checks that the store can hold the results. A job
 /// whose data is replaced gets a new identity.

@@ -8,7 +8,7 @@ use framegate_storage::StoredBody;
 
 use super::creation::Creation;
 use super::forwarding::Forwarding;
-use super::identity::identify;
+use super::identity::{identify, identify_publish};
 use super::timing::restrict_timing;
 use crate::AMQ_TOPIC;
 use crate::access::{Action, Principal};
@@ -123,10 +123,7 @@ pub(crate) fn resolve_publish(
     if publish.kind == PublishKind::Retained {
         return super::session::resolve_retained(shared, principal, vhost, publish);
     }
-    internal::check_publisher(principal, publish.publisher.as_ref())
-        .and_then(|()| {
-            identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))
-        })
+    identify_publish(shared, principal, &mut publish)
         .map_err(|error| Refusal::of_publish(error, &publish))?;
     let topology = shared.topology.load();
     let address = Address::of(principal, &publish);

@@ -3,13 +3,12 @@
 use smallvec::SmallVec;
 
 use super::creation::Creation;
-use super::identity::identify;
+use super::identity::identify_publish;
 use super::publish::{Address, RoutedPublish, clear_storage_options};
 use crate::AMQ_TOPIC;
 use crate::access::Principal;
 use crate::shared::Shared;
 use crate::topology::Targets;
-use crate::types::internal::check_publisher;
 use crate::types::name::Name;
 use crate::types::reply_address::is_reply;
 use crate::types::request::{Publish, PublishKind};
@@ -82,13 +81,11 @@ impl RepeatedRoute {
     /// `resolve_publish` must handle it.
     #[inline]
     pub(crate) fn admit(&self, shared: &Shared, principal: &Principal, publish: &mut Publish) -> bool {
-        let user = principal.publisher_identity().map(Name::as_str);
         plain_key(publish) == Some(&self.key)
             && publish.exchange == self.exchange
             && Options::of(publish) == self.options
             && !shared.is_sampled(&publish.frame)
-            && check_publisher(principal, publish.publisher.as_ref()).is_ok()
-            && identify(&shared.headers, &mut publish.frame, user).is_ok()
+            && identify_publish(shared, principal, publish).is_ok()
             && publish.frame.as_bytes().len() <= shared.limits.message_bytes_max
     }
 
