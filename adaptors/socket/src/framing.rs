@@ -146,8 +146,12 @@ impl Reader {
             return Ok(if is_blank { NOTHING } else { Found::Invalid(TRUNCATED) });
         }
         let packet = input.body_until(end)?;
-        Ok(match find(packet, start) {
-            Some(index) => Found::Packet(&packet[index + start.len()..]),
+        Ok(match find(packet, start).map(|index| &packet[index + start.len()..]) {
+            // The first packet has lost its end, and must not be stored as a part of the second.
+            Some(data) if !start.is_empty() && find(data, start).is_some() => {
+                Found::Invalid("a packet contains the configured start")
+            }
+            Some(data) => Found::Packet(data),
             None => Found::Invalid("a packet lacks the configured start"),
         })
     }

@@ -15,7 +15,7 @@ const MLLP: &str = "start = [0x0b]\ndelimiter = \"\\u001c\\r\"";
 
 #[test]
 fn each_listener_splits_its_input_by_its_own_framing() {
-    let cases: [(&str, &str, &[u8], &[&str]); 8] = [
+    let cases: [(&str, &str, &[u8], &[&str]); 9] = [
         ("text", "", b"a\nb\r\n\n\r\n\xff\0\ncut", &["a", "b", r"\xff\x00"]),
         ("only", "", b"21.5", &["21.5"]),
         ("json", "", b"[1]\n[2]", &["[1]", "[2]"]),
@@ -26,6 +26,7 @@ fn each_listener_splits_its_input_by_its_own_framing() {
             b"\x0ba\rb\x1c\x1c\r\n\x0bc\x1c\rno start\x1c\r\x0bd\x1c\r\n",
             &[r"a\rb\x1c", "c", "d"],
         ),
+        ("merged", MLLP, b"\x0bcut\x0ba\x1c\r\x0bb\x1c\r", &["b"]),
         ("byte", "length_bytes = 1", b"\x01a\0\x02b\n\x05cut", &["a", r"b\n"]),
         ("big", "length_bytes = 2", b"\0\x02ab\0\x01c\0", &["ab", "c"]),
         ("little", "length_bytes = 4\nlittle_endian = true", b"\x02\0\0\0ab\x01\0\0\0c", &["ab", "c"]),
@@ -35,7 +36,7 @@ fn each_listener_splits_its_input_by_its_own_framing() {
         assert_eq!(send(&gateway, name, input), b"", "{name}");
         assert_eq!(bodies(&events(&gateway, name, expected.len())), expected, "{name}");
     }
-    for name in ["text", "strict", "mllp", "byte", "big"] {
+    for name in ["text", "strict", "mllp", "merged", "byte", "big"] {
         let problem = json!({"reason": "invalid", "kind": "listener", "destination": name});
         wait_for_problem(&gateway.admin(), &problem);
     }

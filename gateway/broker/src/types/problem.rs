@@ -60,7 +60,7 @@ reasons! {
     Unroutable = "unroutable", Discarded,
         "Correct the routing key or topic, or add a subscriber or binding for it.";
     NotFound = "not_found", Refused,
-        "Correct the name, or declare the queue or exchange before it is used.";
+        "Correct the name, or declare the queue or exchange before it is used. A reply address ends with its connection.";
     WriteForbidden = "write_forbidden", Refused,
         "Give the user or token the write permission for this name, or a topic rule or scope that allows it.";
     ReadForbidden = "read_forbidden", Refused,
