@@ -58,6 +58,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<Exit, FatalError> {
         1 => String::new(),
         shards => format!(" (set shards = {shards} and the original [placement])"),
     };
+    print_line("users, tokens and revocations are as in the backup, so repeat any later changes to them")?;
     print_line(&format!("restore complete; {}{settings}", start_hint(data_dir)))?;
     Ok(Exit::Success)
 }
