@@ -31,7 +31,7 @@ const JOBS: &Columns<JobEntry> = &[
     ("name", |job| json!(job.kind), Left),
     ("state", |job| json!(job.state), Left),
     ("priority", |job| json!(job.priority), Right),
-    ("attempts", |job| json!(job.attempts), Right),
+    ("failed attempts", |job| json!(job.attempts), Right),
     ("created", |job| json!(job.created_ms), Time),
     ("error", |job| json!(job.error), Left),
 ];
