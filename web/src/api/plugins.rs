@@ -45,6 +45,7 @@ async fn webhooks(admin: Admin) -> ApiResult {
         }
         let user = admin.caller.principal();
         let account = webhook.account.take();
+        webhook.is_filtered = false;
         if !user.may_manage_owned(webhook.owner.as_deref().unwrap_or_default(), account)
             || user.has_partial_rights()
         {

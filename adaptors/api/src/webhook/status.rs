@@ -20,6 +20,9 @@ pub struct WebhookStatus {
     pub url: String,
     /// The topic or queue, or `None` for all job queues.
     pub source: Option<String>,
+    /// Whether it skips some events of its source. Only a dry run shows this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_filtered: bool,
     /// The consumer group that tracks the deliveries. The admin API takes the missing counts from it.
     pub group: Option<String>,
     /// `active`, `paused`, `suspended` by the server, or a state of the protocol.

@@ -103,6 +103,8 @@ impl Webhooks {
         status.owner = Some(record.owner.name().to_owned());
         status.account = record.owner.account();
         status.source = Some(record.spec.config.topic.clone());
+        let spec = &record.spec;
+        status.is_filtered = spec.source.is_some() || !spec.types.is_empty() || !spec.filters.is_empty();
         let group = record.group_name().ok();
         status.group = group.as_ref().map(Name::to_string);
         if let Some((stores, group)) = stores.zip(group) {

@@ -121,6 +121,9 @@ impl ExplanationStep {
             let fate = if is_kept { "becomes a dead letter" } else { "waits" };
             self.detail = format!("is {}, so the event {fate}", webhook.state);
         }
+        if self.outcome == "receives" && webhook.is_filtered {
+            self.detail += "; it skips the event unless its types, source and filters match";
+        }
         if let Some(error) = &webhook.error {
             self.detail += &format!("; its last request failed: {error}");
         }

@@ -120,6 +120,10 @@ fn a_webhook_is_added_tested_enabled_resent_and_deleted() {
     assert_eq!(cli.json("explain news")["outcome"], "stored");
     cli.ok(&format!("webhooks enable {id}"));
     assert_eq!(cli.json("explain news")["outcome"], "delivered");
+    for (types, is_filtered) in [(json!(["order.paid"]), true), (json!([]), false)] {
+        gateway.http().ok(&format!("PATCH /v1/subscriptions/{id}"), &json!({"types": types}));
+        assert_eq!(cli.ok("explain news").contains("skips the event unless"), is_filtered);
+    }
 
     let retry = json!({"retry": {"maxAttempts": 1}});
     gateway.http().ok(&format!("PATCH /v1/subscriptions/{id}"), &retry);
