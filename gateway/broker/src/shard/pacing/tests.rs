@@ -110,9 +110,10 @@ fn overloaded() -> Simulation {
     simulation
 }
 
-/// The backlog that a consumer takes within the default latency, with a tenth to spare.
+/// The backlog that a consumer takes within the default latency, with a tenth to spare. Pacing never aims below
+/// [`BACKLOG_MIN`].
 fn backlog_max(consumer_rate: u64) -> u64 {
-    consumer_rate * PACING_LATENCY_MS * 11 / 10
+    (consumer_rate * PACING_LATENCY_MS * 11 / 10).max(BACKLOG_MIN)
 }
 
 #[test]
@@ -195,10 +196,14 @@ fn consumers_that_speed_up_set_the_new_pace() {
     simulation.run(1000, 150);
     assert_eq!(simulation.run(1000, 150).published_per_second, 100_000);
 
-    let mut simulation = Simulation::new(&[100]);
-    simulation.run(10_000, 2);
-    simulation.run(60_000, 80);
-    assert!(simulation.run(10_000, 80).ready_median <= backlog_max(80));
+    for latency_ms in [PACING_LATENCY_MS, 200] {
+        let mut simulation = Simulation { latency_ms, ..Simulation::new(&[100]) };
+        simulation.run(10_000, 2);
+        simulation.run(60_000, 80);
+        let outcome = simulation.run(10_000, 80);
+        let in_slots = PENDING_BATCHES_MAX as u64 * BATCH_MAX;
+        assert!(outcome.ready_median <= 80 * latency_ms + in_slots, "{latency_ms}: {outcome:?}");
+    }
 }
 
 #[test]
