@@ -27,6 +27,7 @@ pub use crate::json::array::read_array;
 pub use crate::json::object::read_members;
 pub use crate::json::scan::{JsonScanner, JsonText, compact_json};
 pub use crate::json::string::{put_decimal, put_json_string};
+pub use crate::metadata::reply::{correlation_id, reply_address};
 pub use crate::nearest::nearest_name;
 pub use crate::payload::structured::is_structured;
 pub use crate::plugin::broker_hooks::{BrokerHooks, EventFilter, broker_hooks, route_hooks};

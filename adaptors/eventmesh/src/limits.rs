@@ -74,8 +74,6 @@ pub(crate) const WS_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const WS_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 /// Reply routes tracked for HTTP clients. The oldest is evicted.
 pub(crate) const REPLY_ROUTES_MAX: usize = 10_000;
-/// Internal: the topics that are remembered for one request.
-pub(crate) const REPLY_TOPICS_MAX: usize = 8;
 /// Internal: the age at which an unanswered request is replaced by a new one with the same correlation ID.
 pub(crate) const REPLY_ROUTE_STALE: Duration = Duration::from_secs(300);
 /// Internal: capacity of a record store's channel.

@@ -30,7 +30,22 @@ fn failed(command: &str, seq: &str) -> (String, i64, String) {
 
 /// Creates a client that has subscribed and is listening.
 fn listening(generation: Generation, kind: &str) -> Peer {
-    let mut peer = Peer::logged_in(generation);
+    listen(Peer::logged_in(generation), kind)
+}
+
+/// Returns a client that receives the requests of the topic `t`.
+fn responder(has_login: bool) -> Peer {
+    let mut peer = Peer::open(Value::Null);
+    let mut agent = agent("sub", "g");
+    if !has_login {
+        agent["username"].take();
+    }
+    peer.send("HELLO_REQUEST", "1", agent);
+    assert_eq!(status(&peer.receive_one()), ok("HELLO_RESPONSE", "1"));
+    listen(peer, "SYNC")
+}
+
+fn listen(mut peer: Peer, kind: &str) -> Peer {
     peer.send("SUBSCRIBE_REQUEST", "2", topics("t", "CLUSTERING", kind));
     for (id, _) in peer.requests() {
         peer.script.effect(Effect::Reply(id, Ok(Reply::Done)));
@@ -377,32 +392,51 @@ fn request_reply_round_trips() {
 
 #[test]
 fn response_does_not_reach_another_caller_with_its_correlation_id() {
-    let mut responder = listening(Generation::B, "SYNC");
-    for (topic, queue) in [("t", "ann"), ("t", "bob"), ("other", "eve")] {
-        let attributes = [("subject", topic), ("emcorrelationid", "1"), ("replyto", queue)];
-        responder.script.effect(Effect::Delivery(delivery(1, 1, topic, frame(&attributes, b"ping"))));
-    }
-    responder.received();
-    for (topic, properties, expected) in [
-        ("t", json!({"emcorrelationid": "1", "replyto": "bob"}), Some("bob")),
-        ("t", json!({"emcorrelationid": "1", "replyto": "bob"}), None),
-        ("t", json!({"replyto": "bob"}), None),
-        ("other", json!({"emcorrelationid": "1"}), Some("eve")),
-        ("replies", json!({"emcorrelationid": "1"}), Some("ann")),
-    ] {
-        let response = json!({"topic": topic, "properties": properties, "headers": {}, "body": "pong"});
-        responder.send("RESPONSE_TO_SERVER", "77", response);
-        if let Some(queue) = expected {
-            let (_, Request::Publish(reply)) = responder.request() else { panic!("no reply") };
-            assert_eq!(reply.keys[0].as_str(), queue);
+    let id = json!({"emcorrelationid": "1"});
+    for (has_login, inferred) in [(false, [Some("eve"), Some("ann")]), (true, [None, None])] {
+        let mut responder = responder(has_login);
+        for (topic, queue) in [("t", "ann"), ("t", "bob"), ("other", "eve")] {
+            let attributes = [("subject", topic), ("emcorrelationid", "1"), ("replyto", queue)];
+            responder.script.effect(Effect::Delivery(delivery(1, 1, topic, frame(&attributes, b"ping"))));
         }
-        assert!(responder.requests().is_empty(), "{properties}");
+        responder.received();
+        for (topic, properties, expected) in [
+            ("t", id.clone(), None),
+            ("t", json!({}), None),
+            ("t", json!({"emcorrelationid": "1", "replyto": "bob"}), Some("bob")),
+            ("t", json!({"emcorrelationid": "1", "replyto": "bob"}), None),
+            ("t", json!({"replyto": "bob"}), None),
+            ("other", id.clone(), inferred[0]),
+            ("replies", id.clone(), inferred[1]),
+        ] {
+            let response = json!({"topic": topic, "properties": properties, "headers": {}, "body": "pong"});
+            responder.send("RESPONSE_TO_SERVER", "77", response);
+            if let Some(queue) = expected {
+                let (_, Request::Publish(reply)) = responder.request() else { panic!("no reply") };
+                assert_eq!(reply.keys[0].as_str(), queue);
+            }
+            assert!(responder.requests().is_empty(), "{properties}");
+        }
     }
 }
 
 #[test]
-fn response_without_correlation_answers_the_oldest_call_of_its_topic() {
-    let mut responder = listening(Generation::B, "SYNC");
+fn response_with_only_a_generated_correlation_id_reaches_its_caller() {
+    let (_, correlation, reply_to) = call(&mut Peer::logged_in(Generation::B));
+    let mut responder = responder(true);
+    for queue in ["eve", &reply_to] {
+        let attributes = [("subject", "t"), ("emcorrelationid", &correlation), ("replyto", queue)];
+        responder.script.effect(Effect::Delivery(delivery(1, 1, "t", frame(&attributes, b"ping"))));
+    }
+    let response = json!({"topic": "t", "properties": {"emcorrelationid": correlation}, "body": "pong"});
+    responder.send("RESPONSE_TO_SERVER", "77", response);
+    let (_, Request::Publish(reply)) = responder.request() else { panic!("no reply") };
+    assert_eq!(reply.keys[0].as_str(), reply_to);
+}
+
+#[test]
+fn response_without_correlation_answers_the_oldest_call_of_its_only_caller() {
+    let mut responder = responder(false);
     for correlation in ["c1", "c2"] {
         let attributes = [("subject", "t"), ("emcorrelationid", correlation), ("replyto", "q")];
         responder.script.effect(Effect::Delivery(delivery(1, 1, "t", frame(&attributes, b"ping"))));

@@ -222,20 +222,28 @@ async fn a_dead_letter_reaches_an_engine_without_its_marker() {
 }
 
 fn mesh_event(data: &str) -> Value {
-    json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "emcorrelationid": "c", "data": data})
+    json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "data": data})
 }
 
-/// Makes a request with the id `c` as `caller`. Each responder is a user, and whether it copies `replyto`.
-/// Returns the statuses of their replies, and the caller's result.
-fn mesh_call(server: &Server, caller: &str, responders: &[(&str, bool)]) -> (Vec<u16>, Value) {
+/// Makes a request as `caller`, who may choose its correlation id. Each responder is a user, and whether it copies
+/// `replyto`. Returns the statuses of their replies, and the caller's result.
+fn mesh_call(
+    server: &Server,
+    caller: &str,
+    id: Option<&str>,
+    responders: &[(&str, bool)],
+) -> (Vec<u16>, Value) {
     let call = |user: &str, route: &str, body: Value| {
         server.0.http_on("eventmesh-http").token(user).send(route, &body)
     };
     let subscription = json!({"clientId": "w", "topic": "t", "mode": "LOAD_BALANCE"});
     assert_eq!(call("root", "POST /events/subscribe", subscription).status, 200);
+    let mut request = mesh_event("");
+    if let Some(id) = id {
+        request["emcorrelationid"] = id.into();
+    }
     std::thread::scope(|scope| {
-        let waiting =
-            scope.spawn(|| call(caller, "POST /events/request?topic=t&timeoutMs=30000", mesh_event("")));
+        let waiting = scope.spawn(|| call(caller, "POST /events/request?topic=t&timeoutMs=30000", request));
         let polled = call("root", "GET /events/poll?clientId=w&timeoutMs=30000", Value::Null).json();
         call("root", "POST /events/ack", json!({"deliveryId": polled[0]["deliveryId"]}));
         let reply = |&(user, has_reply_to): &(&str, bool)| {
@@ -243,7 +251,8 @@ fn mesh_call(server: &Server, caller: &str, responders: &[(&str, bool)]) -> (Vec
             if has_reply_to {
                 event["replyto"] = polled[0]["event"]["replyto"].clone();
             }
-            call(user, "POST /events/reply", json!({"correlationId": "c", "event": event})).status
+            let body = json!({"correlationId": polled[0]["event"]["emcorrelationid"], "event": event});
+            call(user, "POST /events/reply", body).status
         };
         (responders.iter().map(reply).collect(), waiting.join().expect("the caller").json()["data"].take())
     })
@@ -254,64 +263,46 @@ fn a_refused_eventmesh_reply_leaves_the_request_waiting() {
     let server =
         Server::start("", &[("reader", "permissions = [{ configure = '', write = '', read = '.*' }]")]);
     let responders = [("reader", false), ("root", false), ("root", false)];
-    assert_eq!(mesh_call(&server, "root", &responders), (vec![403, 200, 404], json!("root")));
+    assert_eq!(mesh_call(&server, "root", None, &responders), (vec![403, 200, 404], json!("root")));
 }
 
+/// The reply could be a late one to another user's request with that id, even from before a restart.
 #[test]
-fn a_repeated_eventmesh_reply_does_not_reach_the_next_user_of_its_id() {
+fn an_eventmesh_reply_needs_replyto_if_the_caller_chose_the_id() {
     let server = Server::start("", &[("ann", ALL)]);
-    for _ in 0..2 {
-        assert_eq!(mesh_call(&server, "root", &[("root", false)]), (vec![200], json!("root")));
-    }
-    assert_eq!(mesh_call(&server, "ann", &[("root", false), ("ann", true)]), (vec![409, 200], json!("ann")));
-}
-
-#[test]
-fn an_eventmesh_reply_by_id_needs_the_right_to_read_the_request() {
-    let user = |read: &str| format!("permissions = [{{ configure = '', write = '.*', read = '{read}' }}]");
-    let other = user("other");
-    let reader = user("t");
-    let binder = user("amq.topic");
-    let server = Server::start("", &[("other", &other), ("reader", &reader), ("binder", &binder)]);
-    for responder in [("reader", false), ("binder", false), ("other", true)] {
-        let result = mesh_call(&server, "root", &[("other", false), responder]);
-        assert_eq!(result, (vec![404, 200], json!(responder.0)));
+    for caller in ["ann", "root"] {
+        let responders = [("root", false), ("ann", true), ("ann", true)];
+        assert_eq!(mesh_call(&server, caller, Some("c"), &responders), (vec![409, 200, 404], json!("ann")));
     }
 }
 
 #[test]
-fn another_tenants_eventmesh_request_does_not_block_replies_with_its_id() {
-    let ann = "permissions = [{ configure = '', write = 't|amq.default', read = 't' }]";
-    let bob = "permissions = [{ configure = '', write = 'other', read = 'other' }]";
-    let server = Server::start("", &[("ann", ann), ("bob", bob)]);
-    for (topic, timeout_ms, status) in [("other", 1, 504), ("t", 30_000, 403)] {
-        let route = format!("POST /events/request?topic={topic}&timeoutMs={timeout_ms}");
-        assert_eq!(
-            server.0.http_on("eventmesh-http").token("bob").send(&route, &mesh_event("")).status,
-            status
-        );
-        assert_eq!(mesh_call(&server, "ann", &[("ann", false)]), (vec![200], json!("ann")), "{topic}");
-    }
-}
-
-#[test]
-fn a_late_eventmesh_reply_does_not_reach_a_client_with_the_name_of_its_caller() {
-    let token = |secret: &str| format!("[[auth.tokens]]\nname = 'shop'\ntoken = '{secret}'\n{ALL}\n");
-    let tokens = token("first") + &token("second");
-    // The user `root` and the token `root`, and two tokens of one name.
-    for (earlier, caller) in [("Basic cm9vdDpyb290", "root"), ("Bearer first", "second")] {
-        let server = Server::start(&tokens, &[]);
-        let address = server.0.address("eventmesh-http");
-        let body = mesh_event("").to_string();
-        let path = "/events/request?topic=other&timeoutMs=1";
-        let headers = [("Authorization", earlier)];
-        assert_eq!(
-            http::Client::new(&address)
-                .headers(&headers)
-                .send_bytes(&format!("POST {path}"), body.as_bytes())
-                .status,
-            504
-        );
-        assert_eq!(mesh_call(&server, caller, &[("root", false), ("root", true)]).0, [409, 200], "{caller}");
-    }
+fn an_eventmesh_reply_does_not_reach_a_user_who_copied_another_callers_id() {
+    let server = Server::start("", &[("ann", ALL), ("eve", ALL)]);
+    let call = |user: &str, route: &str, body: &Value| {
+        server.0.http_on("eventmesh-http").token(user).send(route, body)
+    };
+    let subscription = json!({"clientId": "w", "topic": "t", "mode": "LOAD_BALANCE"});
+    assert_eq!(call("root", "POST /events/subscribe", &subscription).status, 200);
+    let next_request = || {
+        call("root", "GET /events/poll?clientId=w&timeoutMs=30000", &Value::Null).json()[0]["event"].take()
+    };
+    std::thread::scope(|scope| {
+        let own = scope.spawn(|| {
+            let ann = server.0.http().token("ann");
+            ann.send("POST /v1/topics/t/request", &json!({})).json()["data"].take()
+        });
+        let id = next_request()["emcorrelationid"].take();
+        let mut copy = mesh_event("");
+        copy["emcorrelationid"] = id.clone();
+        let copied =
+            scope.spawn(move || call("eve", "POST /events/request?topic=t", &copy).json()["data"].take());
+        let mut for_eve = mesh_event("public");
+        for_eve["replyto"] = next_request()["replyto"].take();
+        for event in [mesh_event("secret"), for_eve] {
+            let reply = json!({"correlationId": id, "event": event});
+            assert_eq!(call("root", "POST /events/reply", &reply).status, 200);
+        }
+        assert_eq!([own, copied].map(|caller| caller.join().expect("a caller")), ["secret", "public"]);
+    });
 }

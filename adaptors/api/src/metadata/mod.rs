@@ -2,7 +2,7 @@
 
 mod binding;
 mod headers;
-mod reply;
+pub(crate) mod reply;
 mod trace;
 
 use std::borrow::Cow;

@@ -11,12 +11,12 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use framegate_adaptor_api::http::{Call, CallError, Client, preferred_wait};
+use framegate_adaptor_api::internal::correlation_id;
 use framegate_adaptor_api::metadata::job_failure;
 use framegate_broker::{Answer, Publish};
 use framegate_frame::Frame;
 use framegate_frame::names::{EMCORRELATIONID, REPLYTO};
 use tokio::sync::watch;
-use uuid::Uuid;
 
 use super::problem::Problem;
 use super::publish::PreparedEvent;
@@ -42,8 +42,7 @@ pub(crate) async fn call(
     stopping: watch::Receiver<bool>,
 ) -> Result<Response<Body>, Problem> {
     let call = Call::open(client, "cloudevents request", REPLY_PREFIX).await?;
-    let id = prepared.publish.frame.attr(EMCORRELATIONID).filter(|id| !id.is_empty());
-    let correlation = id.map_or_else(|| Uuid::now_v7().to_string(), str::to_owned);
+    let correlation = correlation_id(&prepared.publish.frame, call.reply_to());
     let delivery =
         call.send(prepared.publish, &correlation, wait, stopping).await.map_err(|error| match error {
             CallError::Broker(error) => error.into(),
@@ -60,8 +59,7 @@ pub(crate) fn with_reply_address(
     reply_to: &str,
     wait: Duration,
 ) -> Result<(String, Publish), Problem> {
-    let id = prepared.publish.frame.attr(EMCORRELATIONID).filter(|id| !id.is_empty());
-    let correlation = id.map_or_else(|| Uuid::now_v7().to_string(), str::to_owned);
+    let correlation = correlation_id(&prepared.publish.frame, reply_to);
     let attributes = [(EMCORRELATIONID, Some(correlation.as_str())), (REPLYTO, Some(reply_to))];
     let frame = prepared.publish.frame.with_attributes(&attributes, &EVENT_LIMITS)?;
     // The request expires when its caller stops waiting, so that no consumer works on it in vain.

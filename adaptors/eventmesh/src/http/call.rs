@@ -6,20 +6,20 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use framegate_adaptor_api::http::{Call, CallError, SegmentedBody};
+use framegate_adaptor_api::internal::{correlation_id, reply_address};
 use framegate_adaptor_api::metadata::job_failure;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Client, Inbound};
-use framegate_broker::{AMQ_TOPIC, Access, BrokerError, Delivery, Kind, Name, Publish};
+use framegate_broker::{BrokerError, Delivery, Name, Publish};
 use framegate_frame::{Limits, names};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use uuid::Uuid;
 
 use super::event;
 use super::response::{HttpError, HttpResult, json_response, with_content_type};
 use super::state::HttpState;
-use crate::subscriptions::replies::Caller;
+use crate::subscriptions::replies::{AmbiguousReply, has_login};
 
 pub(crate) const PREFIX: &str = "eventmesh.reply.";
 
@@ -32,23 +32,13 @@ pub(crate) async fn send(
     wait: Duration,
 ) -> Result<Delivery, CallError> {
     let call = Call::open(client, "eventmesh request", PREFIX).await?;
-    let supplied = inbound.frame.attr(names::EMCORRELATIONID).filter(|supplied| !supplied.is_empty());
-    let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::now_v7()), str::to_owned);
     let queue = call.reply_to().clone();
-    let Client { principal, vhost, .. } = client;
-    // The broker refuses other users, who must not make the ID ambiguous.
-    if principal.check(Access::Write, Kind::Topic, &topic, vhost).is_ok() {
-        let caller = if principal.has_partial_rights() {
-            Caller::Topic(&topic, Some(principal.name()))
-        } else {
-            Caller::Account(principal.name(), principal.account())
-        };
-        state.replies.put(&correlation, queue.clone(), &topic, caller, Instant::now());
-    }
+    let correlation = correlation_id(&inbound.frame, &queue);
+    state.replies.put(&correlation, queue.clone(), Instant::now());
     let reply = call
         .send(inbound.into_topic_publish(topic), &correlation, wait, state.context.stopping.clone())
         .await;
-    state.replies.remove(&correlation, &queue, Instant::now());
+    state.replies.end(&correlation, &queue);
     reply
 }
 
@@ -105,15 +95,14 @@ pub(crate) async fn route_reply(
     inbound: Inbound,
 ) -> Result<bool, HttpError> {
     let reply_to = reply_to.or_else(|| inbound.frame.attr(names::REPLYTO)).filter(|name| !name.is_empty());
-    let Client { principal, vhost, .. } = client;
-    let may_read = |topic: &Name| {
-        let may_bind = || {
-            principal.check(Access::Read, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
-            principal.check_key(Access::Read, AMQ_TOPIC, Some(topic), vhost)
-        };
-        principal.check(Access::Read, Kind::Topic, topic, vhost).is_ok() || may_bind().is_ok()
+    let queue = match reply_to.or_else(|| reply_address(correlation)) {
+        Some(name) => {
+            Ok(Name::declared(name).ok().filter(|queue| !state.replies.has_ended(correlation, queue)))
+        }
+        None if has_login(client.principal.name(), client.principal.account()) => Err(AmbiguousReply),
+        None => state.replies.find(correlation),
     };
-    let queue = state.replies.get(correlation, reply_to, &may_read).map_err(|_| {
+    let queue = queue.map_err(|AmbiguousReply| {
         let error = format!("ambiguous correlation id {correlation:?}: copy the request's replyto");
         HttpError::new(StatusCode::CONFLICT, error)
     })?;
@@ -123,7 +112,7 @@ pub(crate) async fn route_reply(
     let frame = frame.map_err(|error| HttpError::bad_request(error.to_string()))?;
     let published = client.publish(Publish::new(Name::default(), queue.clone(), frame)).await?;
     // A refused reply keeps the route, or any user could cancel another's request.
-    state.replies.remove(correlation, &queue, Instant::now());
+    state.replies.end(correlation, &queue);
     Ok(published.routed)
 }
 

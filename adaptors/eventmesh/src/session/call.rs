@@ -4,18 +4,18 @@
 //! connection, so a consumer on any protocol can reply. `RESPONSE_TO_SERVER` replies only to a request that
 //! was pushed to the same connection.
 //!
-//! A reply without `replyto` answers the oldest pushed request with its correlation id, preferably in its
-//! topic. Without a correlation id, it answers the oldest request of its topic. Other replies are dropped
-//! with a warning.
+//! A reply names its caller with `replyto`, or with a correlation id that the server has generated. For a responder
+//! without a login, it is enough that the requests with its id or, without an id, its topic have only one caller.
+//! Other replies are dropped with a warning.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use framegate_adaptor_api::internal::{correlation_id, reply_address};
 use framegate_adaptor_api::metadata::job_failure;
 use framegate_adaptor_api::{Inbound, Outbound};
 use framegate_broker::{ConsumerId, Delivery, Name, Publish, Request};
 use framegate_frame::{Frame, FrameError, Limits, names};
-use uuid::Uuid;
 
 use super::link::{Link, Message, Pending};
 use crate::codec::command::Command;
@@ -24,6 +24,7 @@ use crate::format::Format;
 use crate::limits::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_MAX, CALLS_PUSHED_MAX};
 
 const REPLY_PREFIX: &str = "eventmesh.reply.";
+const NO_CALLER: &str = "it does not name its caller: copy the request's replyto";
 pub(super) const REPLY_CONSUMER: ConsumerId = ConsumerId(0);
 
 struct OutgoingCall {
@@ -69,8 +70,7 @@ impl OutgoingCalls {
             return Ok(());
         };
         let inbound = &mut message.inbound;
-        let supplied = inbound.frame.attr(names::EMCORRELATIONID).filter(|id| !id.is_empty());
-        let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::new_v4()), str::to_owned);
+        let correlation = correlation_id(&inbound.frame, reply_to);
         if self.by_correlation.contains_key(&correlation) {
             return Err(format!("emcorrelationid '{correlation}' is in use by another call"));
         }
@@ -173,10 +173,16 @@ struct IncomingCall {
 }
 
 /// The pushed requests that the client has not replied to, oldest first.
-#[derive(Default)]
-pub(super) struct IncomingCalls(VecDeque<IncomingCall>);
+pub(super) struct IncomingCalls {
+    pending: VecDeque<IncomingCall>,
+    has_login: bool,
+}
 
 impl IncomingCalls {
+    pub(super) fn new(has_login: bool) -> Self {
+        Self { pending: VecDeque::new(), has_login }
+    }
+
     /// Records a pushed message, if it expects a reply.
     pub(super) fn track(&mut self, frame: &Frame, topic: &Name, is_redelivery: bool) {
         let Some(Ok(reply_to)) = frame.attr(names::REPLYTO).map(Name::declared) else { return };
@@ -187,13 +193,13 @@ impl IncomingCalls {
             topic: topic.clone(),
             subject: text(names::SUBJECT),
         };
-        if is_redelivery && self.0.contains(&call) {
+        if is_redelivery && self.pending.contains(&call) {
             return;
         }
-        if self.0.len() >= CALLS_PUSHED_MAX {
-            self.0.pop_front();
+        if self.pending.len() >= CALLS_PUSHED_MAX {
+            self.pending.pop_front();
         }
-        self.0.push_back(call);
+        self.pending.push_back(call);
     }
 
     /// Addresses a reply to the oldest call that has its `replyto` and its correlation ID or, without an ID, its
@@ -201,7 +207,11 @@ impl IncomingCalls {
     pub(super) fn route_reply(&mut self, reply: &Inbound) -> Result<Publish, String> {
         let [correlation, reply_to, subject] =
             [names::EMCORRELATIONID, names::REPLYTO, names::SUBJECT].map(|name| reply.frame.attr(name));
-        let reply_to = reply_to.filter(|name| !name.is_empty());
+        let reply_to =
+            reply_to.filter(|name| !name.is_empty()).or_else(|| correlation.and_then(reply_address));
+        if self.has_login && reply_to.is_none() {
+            return Err(NO_CALLER.to_owned());
+        }
         let is_in_topic = |call: &IncomingCall| {
             subject.is_none_or(|topic| call.topic.as_str() == topic || call.subject.as_deref() == subject)
         };
@@ -209,11 +219,14 @@ impl IncomingCalls {
             reply_to.is_none_or(|name| call.reply_to.as_str() == name)
                 && correlation.map_or_else(|| is_in_topic(call), |id| call.correlation.as_deref() == Some(id))
         };
-        // A reply that names nothing must not go to an arbitrary caller.
-        let is_identified = correlation.or(subject).or(reply_to).is_some() || self.0.len() == 1;
-        let in_topic = self.0.iter().position(|call| matches(call) && is_in_topic(call));
-        let index = in_topic.or_else(|| self.0.iter().position(matches)).filter(|_| is_identified);
-        let call = index.and_then(|index| self.0.remove(index)).ok_or("it matches no pending request")?;
+        let has_match_in_topic = self.pending.iter().any(|call| matches(call) && is_in_topic(call));
+        let mut candidates = (self.pending.iter().enumerate())
+            .filter(|(_, call)| matches(call) && (is_in_topic(call) || !has_match_in_topic));
+        let (index, oldest) = candidates.next().ok_or("it matches no pending request")?;
+        if candidates.any(|(_, call)| call.reply_to != oldest.reply_to) {
+            return Err(NO_CALLER.to_owned());
+        }
+        let call = self.pending.remove(index).expect("the index of a pending call");
         let frame = with_reply_route(&reply.frame, call.correlation.as_deref(), None)
             .map_err(|error| error.to_string())?;
         Ok(Publish { ttl_ms: reply.ttl_ms, ..Publish::new(Name::default(), call.reply_to, frame) })

@@ -57,6 +57,7 @@ pub(super) fn describe(error: &BrokerError) -> String {
 impl Dispatcher {
     pub(super) fn new(
         agent: &UserAgent,
+        has_login: bool,
         generation: Generation,
         settings: &Settings,
         context: &SessionContext,
@@ -68,7 +69,7 @@ impl Dispatcher {
             subscriptions: Subscriptions::new(agent.group(), window),
             pushes: Pushes::default(),
             outgoing: OutgoingCalls::default(),
-            incoming: IncomingCalls::default(),
+            incoming: IncomingCalls::new(has_login),
             converter: Converter::new(&context.adaptors).with_accept(agent.accept().unwrap_or_default()),
             server: context.state().clone(),
             process: agent.process(),

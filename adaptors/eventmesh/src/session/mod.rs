@@ -24,6 +24,7 @@ use crate::codec::package::{Decoded, Generation, next_package, put_package};
 use crate::codec::user_agent::UserAgent;
 use crate::limits::{DRAIN_TIMEOUT, GOODBYE_TIMEOUT, HELLO_TIMEOUT, IN_PROGRESS_MAX, TICK};
 use crate::settings::Settings;
+use crate::subscriptions::replies::has_login;
 use client_info::ClientInfo;
 use dispatcher::Dispatcher;
 use link::put_reply;
@@ -230,9 +231,11 @@ impl Session for EventMeshSession {
             return Ok(());
         };
         match result {
-            Ok(_) => {
+            Ok(welcome) => {
                 self.reply(out, Command::HelloResponse, SUCCESS, &seq);
-                let dispatcher = Dispatcher::new(&agent, self.generation(), &self.settings, &self.context);
+                let has_login = has_login(&welcome.user, welcome.account);
+                let dispatcher =
+                    Dispatcher::new(&agent, has_login, self.generation(), &self.settings, &self.context);
                 self.state = State::Open(Box::new(dispatcher));
                 self.client = Some(Box::new(ClientInfo::new(&agent)));
                 Ok(())
