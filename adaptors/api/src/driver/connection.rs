@@ -50,7 +50,7 @@ use super::uplink::{Event, Uplink};
 use super::wake_filter::WakeFilter;
 use crate::close_code;
 use crate::connections::Registration;
-use crate::session::budget::Reservation;
+use crate::session::budget::{Reservation, RoomWait};
 use crate::session::outbound::{Close, Outbound};
 use crate::session::{Session, SessionContext, SessionError};
 
@@ -83,8 +83,7 @@ pub(super) struct Connection<P: Port, W> {
     /// Completes at server shutdown, and then when the flush times out. `None` once the session drains.
     stop: Option<BoxFuture<'static, ()>>,
     last_events: LastEvents,
-    /// Completes when the exhausted budget has space again.
-    budget_wait: Option<BoxFuture<'static, ()>>,
+    budget_wait: Option<Box<RoomWait>>,
     reservation: Reservation,
     metrics: Arc<DriverMetrics>,
     started: Instant,

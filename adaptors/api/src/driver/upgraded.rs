@@ -13,7 +13,6 @@ use std::task::{Context, Poll, ready};
 use axum::Error;
 use axum::extract::ws;
 use bytes::{Buf as _, Bytes, BytesMut};
-use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_tungstenite::WebSocketStream;
@@ -34,7 +33,7 @@ use super::linger::poll_sent;
 use super::outgoing::{DirectWrite, SharedPart, join};
 use super::upgrade::incoming;
 use crate::session::MessageFormat;
-use crate::session::budget::{Reservation, SMALL_BYTES_MAX, UnfinishedBudget};
+use crate::session::budget::{Reservation, RoomWait, SMALL_BYTES_MAX, UnfinishedBudget};
 
 pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
@@ -269,8 +268,7 @@ struct BufferedIo<I> {
     /// Whether `unfinished_bytes` has grown since the last message, and since the driver last asked.
     has_grown: bool,
     reservation: Reservation,
-    /// Completes when the exhausted budget has space again.
-    budget_wait: Option<BoxFuture<'static, ()>>,
+    budget_wait: Option<Box<RoomWait>>,
     /// Encoded data frames. They are written before any control frame from tungstenite.
     output: Frames,
     /// Whether a part of `output` was written since the driver last asked.

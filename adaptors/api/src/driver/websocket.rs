@@ -69,7 +69,7 @@ pub(super) struct WebSocketTransport<S, M> {
     appended: usize,
     /// The output since the last packet boundary.
     open_packet: Vec<Bytes>,
-    ping_interval: Duration,
+    ping_interval_ms: u32,
     ping_at: Instant,
     missed_pongs: u32,
     /// An EOF or error that is reported after the messages before it.
@@ -95,7 +95,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
             unflushed: 0,
             appended: 0,
             open_packet: Vec::new(),
-            ping_interval: PING_INTERVAL,
+            ping_interval_ms: PING_INTERVAL.as_millis() as u32,
             ping_at: Instant::now() + PING_INTERVAL,
             missed_pongs: 0,
             end: None,
@@ -111,7 +111,8 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
     /// Overrides the default time between pings.
     pub(super) fn with_ping_interval(self, interval: Option<Duration>) -> Self {
         let ping_interval = interval.unwrap_or(PING_INTERVAL);
-        Self { ping_interval, ping_at: Instant::now() + ping_interval, ..self }
+        let ping_interval_ms = u32::try_from(ping_interval.as_millis()).unwrap_or(u32::MAX);
+        Self { ping_interval_ms, ping_at: Instant::now() + ping_interval, ..self }
     }
 
     /// Sets whether the messages are parts of one byte stream.
@@ -508,7 +509,7 @@ where
     }
 
     fn expired(&mut self, now: Instant, polled_input: bool) -> Option<Close> {
-        self.ping_at = now + self.ping_interval;
+        self.ping_at = now + Duration::from_millis(self.ping_interval_ms.into());
         // While output is blocked, the write timeout tells a slow reader from a dead one.
         if !polled_input || self.unwritten() > 0 {
             self.missed_pongs = 0;

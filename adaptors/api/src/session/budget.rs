@@ -154,6 +154,9 @@ pub struct Reservation {
     has_overdraft: bool,
 }
 
+/// Completes when an exhausted budget has room again. Few connections ever wait, so they keep it behind a thin pointer.
+pub(crate) struct RoomWait(BoxFuture<'static, ()>);
+
 impl Reservation {
     pub(crate) fn budget(&self) -> &UnfinishedBudget {
         &self.budget
@@ -184,11 +187,7 @@ impl Reservation {
     ///
     /// Incomplete messages that fill the budget would wait for each other forever, so one reservation at a
     /// time may exceed it by half, and at least by [`OVERDRAFT_BYTES_MIN`].
-    pub(crate) fn poll_room(
-        &mut self,
-        wait: &mut Option<BoxFuture<'static, ()>>,
-        cx: &mut Context<'_>,
-    ) -> Poll<()> {
+    pub(crate) fn poll_room(&mut self, wait: &mut Option<Box<RoomWait>>, cx: &mut Context<'_>) -> Poll<()> {
         while !self.budget.has_room() && !self.take_overdraft() {
             let future = wait.get_or_insert_with(|| {
                 let budget = self.budget.clone();
@@ -202,9 +201,9 @@ impl Reservation {
                         budget.has_room() || (is_free && budget.allows_overdraft())
                     }
                 };
-                Box::pin(async move { budget.until(may_continue).await })
+                Box::new(RoomWait(Box::pin(async move { budget.until(may_continue).await })))
             });
-            ready!(future.as_mut().poll(cx));
+            ready!(future.0.as_mut().poll(cx));
             *wait = None;
         }
         *wait = None;

@@ -18,6 +18,7 @@ mod replaying;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
@@ -85,8 +86,8 @@ pub struct Subscription {
     /// Lists the subscriber as present until the subscription ends.
     presence_guard: PresenceGuard,
     fence: Fence,
-    /// Set while the subscription waits for the fence to open.
-    fence_wait: Option<Wait>,
+    /// Set while the subscription waits for the fence to open. The second box makes the pointer thin.
+    fence_wait: Option<Box<Wait>>,
     on_drop: Option<Box<dyn FnOnce(WatchId) + Send>>,
 }
 
@@ -224,8 +225,8 @@ impl Subscription {
         max: usize,
     ) -> Poll<bool> {
         if self.fence_wait.is_some() || !self.fence.is_open() {
-            let wait = self.fence_wait.get_or_insert_with(|| self.fence.wait());
-            let result = ready!(wait.as_mut().poll(context));
+            let wait = self.fence_wait.get_or_insert_with(|| Box::new(self.fence.wait()));
+            let result = ready!(Pin::new(wait).poll(context));
             self.fence_wait = None;
             if result.is_err() {
                 return Poll::Ready(false);

@@ -157,6 +157,10 @@ fn is_high_priority(priority: Option<i32>, attempts: u32) -> bool {
     priority.is_some_and(|priority| priority > NORMAL_PRIORITY_MAX) && attempts < QUORUM_FAILURES_MAX
 }
 
+/// The index of each route in [`QueueState::routes`], apart from the first.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RouteIds(HashMap<(Name, Keys), u16>);
+
 /// A queue's definition and message index.
 #[derive(Debug, Clone)]
 pub(crate) struct QueueState {
@@ -178,7 +182,8 @@ pub(crate) struct QueueState {
     /// The highest sequence number that may have been delivered.
     pub(crate) delivered: u64,
     pub(super) routes: Vec<(Name, Keys)>,
-    pub(super) route_ids: HashMap<(Name, Keys), u16>,
+    /// Boxed, because most queues have only one route.
+    pub(super) route_ids: Option<Box<RouteIds>>,
     pub(super) envelopes: Envelopes,
     pub(super) annotations: AnnotationTable,
     /// Whether the queue has ever held a reply copy. Other queues need not look for one.
@@ -206,7 +211,7 @@ impl QueueState {
             next_logged: 1,
             delivered: 0,
             routes: Vec::new(),
-            route_ids: HashMap::new(),
+            route_ids: None,
             envelopes: Envelopes::default(),
             annotations: AnnotationTable::default(),
             has_reply_copies: false,
@@ -302,13 +307,14 @@ impl QueueState {
                 return 0;
             }
             let key = (envelope.exchange.clone(), envelope.keys.clone());
-            if let Some(route) = self.route_ids.get(&key) {
+            let RouteIds(ids) = &mut **self.route_ids.get_or_insert_default();
+            if let Some(route) = ids.get(&key) {
                 return *route;
             }
             if self.routes.len() < ROUTES_MAX {
                 let route = self.routes.len() as u16;
                 self.routes.push(key.clone());
-                self.route_ids.insert(key, route);
+                ids.insert(key, route);
                 return route;
             }
         }

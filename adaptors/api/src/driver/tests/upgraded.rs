@@ -20,7 +20,9 @@ use crate::driver::connection::Connection;
 use crate::driver::drive;
 use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_WRITE_BYTES};
 use crate::driver::outgoing::DirectWrite as _;
+use crate::driver::port::BrokerPort;
 use crate::driver::upgraded::UpgradedSocket;
+use crate::driver::upgrading::Upgrading;
 use crate::driver::websocket::WebSocketTransport;
 use crate::session::MessageFormat;
 
@@ -204,4 +206,12 @@ async fn reader_of_one_large_message_is_closed_only_when_it_stops() {
     let last_read = Instant::now();
     task.await.unwrap();
     assert_eq!(last_read.elapsed().as_secs(), 30);
+}
+
+/// The allocator's next size class would add 512 bytes to every idle WebSocket.
+#[test]
+fn a_connection_fits_in_two_kib() {
+    type Transport = WebSocketTransport<UpgradedSocket<Upgrading>, ws::Message>;
+    let bytes = size_of::<Connection<BrokerPort, Transport>>();
+    assert!(bytes <= 2048, "{bytes} bytes");
 }
