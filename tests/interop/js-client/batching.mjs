@@ -172,6 +172,8 @@ export async function checkPrefetching(context) {
     await worker;
     const last = seen.at(-1)[0];
     await s.offline(worker.client, async () => {
+      // Until the server has noticed the loss, another worker would get the events behind the prefetched ones.
+      await until(unacked, 0);
       s.client({ url: s.server.url }).consume(source, record(seen));
       await until(() => seen.at(-1)[0], BACKLOG - 1);
       release.open();
