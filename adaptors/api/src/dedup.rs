@@ -6,8 +6,8 @@
 //! Keys are kept separately for each topic, durable queue, or exchange and routing key. Deleting the destination
 //! forgets them.
 
+use aws_lc_rs::digest::{Context, SHA256};
 use framegate_broker::{BrokerError, Dedup, Name, Publish, PublishKind};
-use sha2::{Digest as _, Sha256};
 
 use crate::session::Welcome;
 
@@ -85,12 +85,13 @@ pub fn content_hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
 }
 
 fn hash<'a, const N: usize>(parts: impl IntoIterator<Item = &'a [u8]>) -> [u8; N] {
-    let mut hash = Sha256::new();
+    // On a CPU without SHA instructions, aws-lc takes a third less time than `sha2`.
+    let mut hash = Context::new(&SHA256);
     for part in parts {
-        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(&(part.len() as u64).to_be_bytes());
         hash.update(part);
     }
-    hash.finalize().first_chunk().copied().expect("a SHA-256 hash has 32 bytes")
+    hash.finish().as_ref().first_chunk().copied().expect("a SHA-256 hash has 32 bytes")
 }
 
 #[cfg(test)]
@@ -141,6 +142,11 @@ mod tests {
         let publish = message("t", "a", b"x");
         assert!(matches!(once(publish.clone(), ALICE, ""), Err(BrokerError::Invalid { .. })));
         assert!(matches!(once(publish.into_ephemeral(), ALICE, "1"), Err(BrokerError::Invalid { .. })));
+    }
+
+    #[test]
+    fn hashes_are_those_that_earlier_releases_stored() {
+        assert_eq!(content_hash([&b"a"[..], b"bc"]), 0x3faf_a1cf_2f19_a7c1);
     }
 
     #[test]
