@@ -320,7 +320,8 @@ where
         if !self.is_live() || self.transport.unwritten() > 0 || !self.session.has_pending_work() {
             return false;
         }
-        let progressed = self.session.poll_work(cx, &mut self.out).is_ready();
+        // A session may write and still wait, as when one alarm ends and the next begins at once.
+        let progressed = self.session.poll_work(cx, &mut self.out).is_ready() || !self.out.is_empty();
         if progressed {
             self.retry_input = true;
             self.replies.add(0, self.out.len());

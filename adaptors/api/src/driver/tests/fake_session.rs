@@ -1,6 +1,7 @@
 //! A line protocol for tests: `echo X` replies, `ask` sends a broker request, and `big N` has an N-byte body.
 //! A topic event that starts with `!` is also executed as a command.
 
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::{
@@ -25,6 +26,8 @@ pub(super) struct FakeSession {
     unread: bool,
     /// Whether the code of a close is written to the client.
     announces_close: bool,
+    /// What the pending work writes before it goes on waiting.
+    work_notice: Option<String>,
 }
 
 impl Default for FakeSession {
@@ -37,6 +40,7 @@ impl Default for FakeSession {
             awaits_reply: false,
             unread: false,
             announces_close: false,
+            work_notice: None,
         }
     }
 }
@@ -97,6 +101,7 @@ impl FakeSession {
             }
             // Stops consuming input until the next reply.
             ("wait", _) => self.awaits_reply = true,
+            ("work", text) => self.work_notice = Some(text.to_owned()),
             ("login", user) => out.login = login(user),
             ("sub", topic) => {
                 self.next += 1;
@@ -142,6 +147,17 @@ impl Session for FakeSession {
         if notice.code == "protocol_error" {
             out.put(notice.detail.as_bytes());
         }
+    }
+
+    fn has_pending_work(&self) -> bool {
+        self.work_notice.is_some()
+    }
+
+    fn poll_work(&mut self, _: &mut Context<'_>, out: &mut Outbound) -> Poll<()> {
+        if let Some(text) = self.work_notice.take() {
+            write_line(out, &text);
+        }
+        Poll::Pending
     }
 
     fn open(&mut self, out: &mut Outbound) {

@@ -24,6 +24,15 @@ async fn requests_of_one_read_are_one_batch() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn output_of_work_that_still_waits_is_written() {
+    let mut fixture = Fixture::start();
+    fixture.send("echo up\n").await;
+    fixture.expect("up\n").await;
+    fixture.send("work blocked again\n").await;
+    fixture.expect("blocked again\n").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn blocked_batch_stops_reading_but_not_deliveries() {
     let mut fixture = Fixture::new(64, 1 << 20, FakeSession::default());
     fixture.send("echo up\n").await;
