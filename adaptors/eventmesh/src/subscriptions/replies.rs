@@ -5,6 +5,7 @@
 //! by such an id, as in Apache EventMesh.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::BuildHasher as _;
 use std::sync::Mutex;
 use std::time::Instant;
 
@@ -28,14 +29,20 @@ struct Request {
 #[derive(Default)]
 struct Requests {
     /// The requests of each correlation ID, oldest first. Callers may choose the same ID.
-    by_id: HashMap<String, Vec<Request>>,
+    by_id: HashMap<u64, Vec<Request>>,
     /// The ID of each request, oldest first.
-    order: VecDeque<String>,
+    order: VecDeque<u64>,
 }
 
 impl Requests {
+    /// Hashes an ID, so that an entry stays small however long the ID is that a caller chooses.
+    fn key(&self, correlation: &str) -> u64 {
+        self.by_id.hasher().hash_one(correlation)
+    }
+
     fn get(&mut self, correlation: &str, queue: &Name) -> Option<&mut Request> {
-        self.by_id.get_mut(correlation)?.iter_mut().find(|request| request.queue == *queue)
+        let id = self.key(correlation);
+        self.by_id.get_mut(&id)?.iter_mut().find(|request| request.queue == *queue)
     }
 
     fn remove_oldest(&mut self) {
@@ -80,8 +87,9 @@ impl ReplyRoutes {
             requests.remove_oldest();
         }
         let request = Request { queue, waiting_since: Some(now) };
-        requests.by_id.entry(correlation.to_owned()).or_insert_with(|| Vec::with_capacity(1)).push(request);
-        requests.order.push_back(correlation.to_owned());
+        let id = requests.key(correlation);
+        requests.by_id.entry(id).or_insert_with(|| Vec::with_capacity(1)).push(request);
+        requests.order.push_back(id);
     }
 
     pub(crate) fn end(&self, correlation: &str, queue: &Name) {
@@ -98,7 +106,7 @@ impl ReplyRoutes {
     /// it may have been answered through another protocol.
     pub(crate) fn find(&self, correlation: &str) -> Result<Option<Name>, AmbiguousReply> {
         let requests = self.0.locked();
-        let waiting = (requests.by_id.get(correlation).into_iter().flatten())
+        let waiting = (requests.by_id.get(&requests.key(correlation)).into_iter().flatten())
             .filter_map(|request| Some((request.waiting_since?, &request.queue)));
         let Some((newest, queue)) = waiting.clone().max_by_key(|(since, _)| *since) else { return Ok(None) };
         if waiting.filter(|(since, _)| newest.duration_since(*since) < REPLY_ROUTE_STALE).count() > 1 {
