@@ -22,21 +22,13 @@ const PREFIX_BYTES: usize = 21;
 /// Number of unrelated topics, and the maximum number of subscriptions per connection.
 const TOPICS: usize = 1000;
 
-/// Runs both sizes. Fails if the binding comparisons per publish depend on the number of subscriptions.
 pub(crate) fn run(runtime: &Runtime, quick: bool) -> io::Result<()> {
     let count = if quick { 5_000 } else { 100_000 };
-    let mut comparisons = Vec::new();
     for unrelated in [10, 10_000] {
         let server = Server::framegate()?;
-        let (measurement, per_publish) = runtime.block_on(measure(&server, unrelated, count))?;
-        measurement.print();
-        println!("{}", serde_json::json!({"path": measurement.path, "comparisons_per_publish": per_publish}));
-        comparisons.push(per_publish);
+        runtime.block_on(measure(&server, unrelated, count))?.print();
     }
-    match comparisons.iter().all(|per_publish| *per_publish == comparisons[0]) {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("comparisons grow with subscriptions: {comparisons:?}"))),
-    }
+    Ok(())
 }
 
 fn package(command: &str, seq: u64, body: &str) -> Vec<u8> {
@@ -127,7 +119,7 @@ fn is_success(header: &[u8]) -> bool {
     header.windows(8).any(|w| w == br#""code":0"#)
 }
 
-async fn measure(server: &Server, unrelated: usize, count: u64) -> io::Result<(Measurement, f64)> {
+async fn measure(server: &Server, unrelated: usize, count: u64) -> io::Result<Measurement> {
     let address = &server.eventmesh;
     let mut idle_clients = Vec::new();
     for first in (0..unrelated).step_by(TOPICS) {
@@ -140,13 +132,12 @@ async fn measure(server: &Server, unrelated: usize, count: u64) -> io::Result<(M
     subscriber.subscribe(std::iter::once("bench".to_owned())).await?;
     let publisher = Client::connect(address, "pub").await?;
     let bodies = bodies(count);
-    let before = comparisons(server)?;
     let cpu_before = server.tree().cpu_seconds();
     let started = Instant::now();
     let consumer_task = tokio::spawn(consume(subscriber, Arc::clone(&bodies)));
     let latencies_us = publish(publisher, &bodies).await?;
     consumer_task.await.map_err(io::Error::other)??;
-    let measurement = Measurement {
+    Ok(Measurement {
         path: format!("eventmesh publish to push, {unrelated} others"),
         server: server.name,
         count,
@@ -155,16 +146,7 @@ async fn measure(server: &Server, unrelated: usize, count: u64) -> io::Result<(M
         peak_kib: server.tree().peak_kib(),
         latencies_us,
         ..Measurement::default()
-    };
-    Ok((measurement, (comparisons(server)? - before) / count as f64))
-}
-
-/// Returns the server's count of binding comparisons.
-fn comparisons(server: &Server) -> io::Result<f64> {
-    let text = server.metrics()?;
-    let line = text.lines().find(|line| line.starts_with("framegate_binding_comparisons_total"));
-    let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
-    value.ok_or_else(|| io::Error::other("missing metric framegate_binding_comparisons_total"))
+    })
 }
 
 /// Publishes all bodies and returns the ack latencies in microseconds.

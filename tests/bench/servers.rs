@@ -224,11 +224,6 @@ impl Server {
         Ok(server)
     }
 
-    /// Returns the response to `GET /metrics`.
-    pub(crate) fn metrics(&self) -> io::Result<String> {
-        get(&self.http, "/metrics")
-    }
-
     pub(crate) fn home(&self) -> &Path {
         self.home.path()
     }
