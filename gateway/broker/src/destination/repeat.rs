@@ -1,6 +1,6 @@
 //! Reuses the permission check and the routing of a publish for those that follow it in a batch.
 
-use smallvec::SmallVec;
+use smallvec::{Array, SmallVec};
 
 use super::creation::Creation;
 use super::identity::identify_publish;
@@ -81,20 +81,22 @@ impl RepeatedRoute {
     /// `resolve_publish` must handle it.
     #[inline]
     pub(crate) fn admit(&self, shared: &Shared, principal: &Principal, publish: &mut Publish) -> bool {
-        plain_key(publish) == Some(&self.key)
+        let is_admitted = plain_key(publish) == Some(&self.key)
             && publish.exchange == self.exchange
             && Options::of(publish) == self.options
             && !shared.is_sampled(&publish.frame)
             && identify_publish(shared, principal, publish).is_ok()
-            && publish.frame.as_bytes().len() <= shared.limits.message_bytes_max
+            && publish.frame.as_bytes().len() <= shared.limits.message_bytes_max;
+        // In `resolve`, a change would cost every publish another copy.
+        if is_admitted && self.address == Address::Ephemeral {
+            clear_storage_options(publish);
+        }
+        is_admitted
     }
 
     /// Routes a publish that `admit` has accepted.
     #[inline(always)]
-    pub(crate) fn resolve(&self, mut publish: Publish) -> RoutedPublish {
-        if self.address == Address::Ephemeral {
-            clear_storage_options(&mut publish);
-        }
+    pub(crate) fn resolve(&self, publish: Publish) -> RoutedPublish {
         RoutedPublish::new(publish, copy(&self.targets), self.address, self.creation.clone())
     }
 }
@@ -103,12 +105,22 @@ impl RepeatedRoute {
 #[inline(always)]
 fn copy(targets: &Targets) -> Targets {
     Targets {
-        queues: SmallVec::from_slice(&targets.queues),
-        topics: SmallVec::from_slice(&targets.topics),
-        watches: SmallVec::from_slice(&targets.watches),
+        queues: copy_ids(&targets.queues),
+        topics: copy_ids(&targets.topics),
+        watches: copy_ids(&targets.watches),
         via_amq_topic: targets.via_amq_topic,
         version: targets.version,
         ..Targets::default()
+    }
+}
+
+/// Copies a list without a call of `memcpy` if it has at most one id, as most have.
+#[inline(always)]
+fn copy_ids<A: Array<Item: Copy>>(ids: &SmallVec<A>) -> SmallVec<A> {
+    match ids[..] {
+        [] => SmallVec::new(),
+        [id] => smallvec::smallvec![id],
+        _ => SmallVec::from_slice(ids),
     }
 }
 
