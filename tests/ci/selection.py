@@ -69,6 +69,12 @@ class Selection(unittest.TestCase):
         (self.root / ".ci/base").write_bytes(self.git("rev-parse", "HEAD") + b"engines\nkafka\nrocketmq\n")
         self.assertEqual(self.selected(), ALWAYS | engines)
 
+    def test_a_slow_machine_defers_the_suites_that_a_change_selects(self):
+        self.commit("adaptors/stomp/src/lib.rs")
+        self.commit("tests/external/main.rs")
+        self.assertEqual(self.selected("--slow"), ALWAYS)
+        self.assertEqual(self.selected("--slow", decision="defer"), {"external", "stomp"})
+
     def test_uncommitted_and_moved_files_count(self):
         self.change("adaptors/stomp/src/new.rs")
         self.git("mv", "adaptors/a2a/src/lib.rs", "moved.rs")
