@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use harness::messagex::MessageX;
 use harness::sse::Sse;
@@ -67,6 +68,21 @@ fn check_recovered(gateway: &Gateway, progress: &Progress, from: u64) -> Result<
     }
 }
 
+/// Waits until no confirm has arrived for a second. When a sync stalls, the confirms of its group may have
+/// arrived already, or still be on their way. A kill that overtakes them loses no confirmed message.
+fn wait_until_confirms_stop(confirmed: &AtomicU64) {
+    let mut seen = 0;
+    let mut seen_at = Instant::now();
+    wait_until("the last confirm", || {
+        let count = confirmed.load(Ordering::Relaxed);
+        if count != seen {
+            seen = count;
+            seen_at = Instant::now();
+        }
+        (seen_at.elapsed() >= Duration::from_secs(1)).then_some(())
+    });
+}
+
 /// Repeatedly kills the server under load. If `fault_file` is set, that file stalls syncs, and each kill
 /// waits for such a stall.
 fn kill_rounds(rounds: u32, options: &Options, fault_file: Option<&Path>) -> Result<u64, String> {
@@ -89,8 +105,8 @@ fn kill_rounds(rounds: u32, options: &Options, fault_file: Option<&Path>) -> Res
         wait_until("100 confirms", || (confirmed.load(Ordering::Relaxed) >= 100).then_some(()));
         if let Some(fault_file) = fault_file {
             std::fs::write(fault_file, "").expect("enable fault");
-            // Another confirm need not follow: those of the stalled group may have arrived already.
             wait_until("a stalled sync", || fault_file.metadata().ok().filter(|file| file.len() > 0));
+            wait_until_confirms_stop(&confirmed);
         }
         gateway.kill();
         let _ = fault_file.map(std::fs::remove_file);
