@@ -99,6 +99,16 @@ def fetch(request: urllib.request.Request) -> str:
             time.sleep(0.1)
 
 
+def settled_state(monitor: str) -> dict:
+    """Returns the JetStream state of a NATS node. Two nodes suffice for its probes, so this waits for the third."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        state = json.loads(fetch(urllib.request.Request(f"{monitor}/jsz")))
+        if state["meta_cluster"]["cluster_size"] >= 3 or time.monotonic() > deadline:
+            return state
+        time.sleep(0.1)
+
+
 class KubernetesApi(http.server.BaseHTTPRequestHandler):
     """Answers Helm's `lookup` with the ConfigMap of an installed release."""
 
@@ -200,7 +210,7 @@ class Containers(unittest.TestCase):
             monitor = f"http://127.0.0.1:{8222 + 100 * node + offset}"
             for probe in ["startupProbe", "livenessProbe"]:
                 fetch(urllib.request.Request(monitor + container[probe]["httpGet"]["path"]))
-            state = json.loads(fetch(urllib.request.Request(f"{monitor}/jsz")))
+            state = settled_state(monitor)
             self.assertEqual((state["config"]["sync_always"], state["meta_cluster"]["cluster_size"]), (True, 3))
             for credentials, answer in [(login, "+OK"), ({}, "-ERR 'Authorization Violation'")]:
                 address = ("127.0.0.1", 4222 + 100 * node + offset)
