@@ -145,7 +145,7 @@ def flood_subscribers(gateway: Gateway, vhost: str) -> Session:
     with amqp_channel(gateway, vhost) as channel:
         channel.confirm_delivery()
         while True:
-            # Zero bytes would grow sixfold as JSON, which on a busy machine stalls a debug build until its links fail.
+            # Zero bytes would grow sixfold as JSON, which costs a debug build too much CPU on a busy machine.
             channel.basic_publish("amq.topic", "flood.unretained", b"x" * FLOOD_MESSAGE_BYTES)
             yield True
 
